@@ -29,6 +29,7 @@ from headworks.model.alerts import Alert, AlertAcknowledged, AlertChange, Alerts
 from headworks.model.keys import ALERTS_KEY
 from headworks.model.specs import AlertSettings
 from headworks.model.state import Now
+from headworks.names import split_node
 
 ALERTS_MAX = 1000  # open alerts; further problems appear only in `hw status`
 GROUPED_MAX = 5000  # counted separately, so that a flood cannot displace other alerts
@@ -97,7 +98,7 @@ def _due_alerts(
 ) -> dict[str, Alert]:
     """Note the problems in `memory`, and return new alerts for those that have lasted long enough."""
     raised = dict[str, Alert]()
-    counts = Counter(bool(alert.problem.group) for alert in alerts.values() if not alert.problem.is_standby)
+    counts = Counter(_quota(alert.problem) for alert in alerts.values() if not alert.problem.is_standby)
     memory.final.clear()
     for problem in problems:
         if problem.final:
@@ -105,11 +106,16 @@ def _due_alerts(
         memory.well.pop(problem.about, None)
         age_s = now.steady - memory.wrong.setdefault(problem.about, now.steady)
         is_grouped = bool(problem.group)
-        has_room = counts[is_grouped] < (GROUPED_MAX if is_grouped else ALERTS_MAX)
+        has_room = counts[_quota(problem)] < (GROUPED_MAX if is_grouped else ALERTS_MAX)
         if problem.about not in alerts and has_room and age_s >= _wait_s(problem.about, memory, settings):
             raised[problem.about] = Alert(problem, now.wall - age_s, now.wall, now.wall)
-            counts[is_grouped] += 1
+            counts[_quota(problem)] += 1
     return raised
+
+
+def _quota(problem: Problem) -> str:
+    """The limit that a problem counts towards. The alerts of other nodes must not displace those of this one."""
+    return "grouped" if problem.group else "copied" if split_node(problem.about)[1] else "own"
 
 
 def _change(

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from headworks.core import notifications
 from headworks.core.alert_history import episodes_of, rank
-from headworks.core.alerts import GROUPED_MAX, Findings, Memory, judge, reopened
+from headworks.core.alerts import ALERTS_MAX, GROUPED_MAX, Findings, Memory, judge, reopened
 from headworks.core.cluster import alert_exchange
 from headworks.core.cluster.standby_alerts import TAKEOVER_S, StandbyAlerts
 from headworks.core.consequences import consequences
@@ -312,16 +312,22 @@ def test_an_alarm_that_outlasts_its_retirement_is_sent_again_also_by_a_server():
     assert not reopened(box.state.alerts, *retirement)
 
 
-@pytest.mark.parametrize("has_other_problem", [False, True])
-def test_the_alarms_of_another_node_are_grouped_by_rule(has_other_problem):
+@pytest.mark.parametrize("units", [0, 1, 20])
+def test_the_alarms_of_another_node_are_grouped_by_rule(units):
     box, count = Node("box"), Problem("conditions:more@box", "")
-    ids = [*(f"rule:hot:{key}" for key in range(20)), "rule:fire:a", *["main/db"] * has_other_problem]
+    ids = [*(f"rule:hot:{key}" for key in range(20)), "rule:fire:a", *(f"main/db{n}" for n in range(units))]
     box.check(0, OTHERS, member("late"), *(replace(HOT, about=id) for id in ids))
     flood = alert_exchange.flood_of(alert_exchange.offer(box.state, "box"), "box")
     problems = with_members({count.about: count}, State(), {}, {"box": flood})
     assert problems["rule:fire:a@box"].group == problems["rule:hot:+@box"].group == ""
     assert problems["rule:hot:late@box"].group == "rule:hot:+@box"
-    assert (count.about in problems) == has_other_problem
+    assert (count.about in problems) == (units == 20)
+
+
+def test_the_alerts_of_other_nodes_displace_no_local_one():
+    node = Node()
+    node.check(0, *(replace(HOT, about=f"rule:hot:{key}@box") for key in range(ALERTS_MAX + 1)), HOT)
+    assert HOT.about in node.state.alerts and len(node.state.alerts) == ALERTS_MAX + 1
 
 
 def test_a_restarted_server_waits_for_news_of_its_stored_copies():

@@ -133,7 +133,9 @@ def accepted_acknowledgements(
 
 
 def flood_of(exchange: AlertExchange, node: str) -> list[Problem]:
-    """A node's problems. Alarms are grouped as on that node, and the others under the count in its check-in."""
+    """A node's problems. Alarms are grouped as on that node, and an excess of others under its check-in's count."""
+    others = [entry.about for entry in exchange.flood if not split_alarm_id(entry.about)[0]]
+    excess = set(others[CONDITIONS_MAX - 1 :])
     return [
         Problem(
             on_node(split_node(problem.about)[0], node),
@@ -144,12 +146,12 @@ def flood_of(exchange: AlertExchange, node: str) -> list[Problem]:
             shared=True,
             severity=problem.severity,
             kind=problem.kind,
-            group=_flood_group(problem, node),
+            group=_flood_group(problem, node, excess),
         )
         for problem in exchange.flood
     ]
 
 
-def _flood_group(entry: FloodEntry, node: str) -> str:
-    group = split_node(entry.group)[0] if split_alarm_id(entry.about)[0] else OMITTED_CONDITIONS
+def _flood_group(entry: FloodEntry, node: str, excess: set[str]) -> str:
+    group = OMITTED_CONDITIONS if entry.about in excess else split_node(entry.group)[0]
     return group and on_node(group, node)

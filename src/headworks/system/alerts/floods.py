@@ -21,7 +21,7 @@ AlarmDetails = dict[str, dict[str, AlarmDetail]]  # the latest report of each ru
 def with_members(
     listed: Mapping[str, Problem], state: State, details: AlarmDetails, floods: Mapping[str, list[Problem]]
 ) -> dict[str, Problem]:
-    """Add the members of shared conditions. A check-in's count raises no alert if it stands only for alarms."""
+    """Add the members of shared conditions. A check-in's count raises no alert if it has no members of its own."""
     problems = dict(listed)
     for id, group in listed.items():
         members = {item.about: item for item in _members_of(group, state, details, floods) if item.about not in listed}
@@ -40,7 +40,7 @@ def _members_of(
     stored = (alert.problem for alert in state.alerts.values() if alert.problem.group == group.about)
     if subject == OMITTED_CONDITIONS:
         copies = (alert.problem for id, alert in state.alerts.items() if split_node(id)[1] == node)
-        yield from floods.get(node, (copy for copy in copies if copy.group or split_alarm_id(copy.about)[0]))
+        yield from floods.get(node, (copy for copy in copies if not copy.is_standby))
     elif group.about == others_id(rule):
         member = replace(group, group=group.about, recurred_at=0.0)
         reported = [

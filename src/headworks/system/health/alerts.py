@@ -21,6 +21,7 @@ from headworks.model.alert_controls import AlertControlsChanged, silences_in
 from headworks.model.alert_rules import AlarmDetail, rule_unit, split_alarm_id
 from headworks.model.alerts import Alert, AlertsSeen, Problem
 from headworks.model.conditions import Condition
+from headworks.model.fleet import OMITTED_CONDITIONS
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY
 from headworks.model.state import State
 from headworks.names import split_node
@@ -110,7 +111,7 @@ class AlertWatch:
             return at >= alert.since_at and at != self._outlasted.get(alert.problem.about)
 
         def resolution(id: str, alert: Alert | None) -> str:
-            if id in conditions or id in problems:
+            if id in problems or (id in conditions and split_node(id)[0] != OMITTED_CONDITIONS):
                 return ""
             if alert is not None and alert.problem.is_standby and split_node(id)[1] in servers:
                 outcome = "retired" if is_retired(alert) else "resolved"
