@@ -25,7 +25,7 @@ HEADER = """\
 from typing import Any, NotRequired, TypedDict
 """
 IMPORT = re.compile(r"from headworks\.client\.responses import (\([^)]*\)|.*)")
-OPAQUE = ("PlatformSpec", "UnitSpec", "TopicSpec", "Alert")  # their readers convert these to their Structs
+OPAQUE = ("PlatformSpec", "UnitSpec", "TopicSpec")  # commands convert these to their Structs
 # Optional fields that are added after encoding.
 ADDED = {
     **{name: {"stale": "str"} for name in ("HealthReport", "Platform", "Units")},  # by `client/offline.py`

@@ -284,7 +284,9 @@ def test_a_standby_copy_keeps_the_deadline_and_ends_with_its_episode():
     a.check(0, HOT, replace(HOT, about="node:c", shared=True))
     offer = alert_exchange.offer(a.state, "a", is_server=True)
     assert alert_exchange.as_request(offer).alerts_digest and not alert_exchange.offer(a.state, "a").alerts
-    assert standby.record("a", offer.alerts) and not standby.record("a", offer.alerts)
+    assert not alert_exchange.offer_digest(alert_exchange.offer(b.state, "b", is_server=True))
+    alerts = alert_exchange.alerts_of(offer)
+    assert standby.record("a", alerts) and not standby.record("a", alerts)
     assert standby.observe(["a"], 0) == TAKEOVER_S and not standby.missing(())
     standby.observe(["a"], TAKEOVER_S)
     (copy,) = standby.missing(())

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from hashlib import blake2b
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta, Struct
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from headworks.core.alert_controls import unknown_part
 from headworks.core.alerts import ALERTS_MAX, GROUPED_MAX
 from headworks.core.notifications import SKEW_S
+from headworks.errors import Refused
 from headworks.model.alert_controls import (
     CONTROLS_MAX,
     NOTE_CHARS_MAX,
@@ -53,7 +54,7 @@ class AlertExchange(Struct, frozen=True):
     retirements: tuple[Retirement, ...] = ()
     acknowledgements: tuple[AlertAcknowledged, ...] = ()
     flood: Annotated[tuple[FloodEntry, ...], Meta(max_length=ALERTS_MAX + GROUPED_MAX)] = ()
-    alerts: Annotated[tuple[Alert, ...], Meta(max_length=2 * (ALERTS_MAX + GROUPED_MAX))] = ()
+    alerts: Annotated[tuple[dict[str, Any], ...], Meta(max_length=2 * (ALERTS_MAX + GROUPED_MAX))] = ()
     alerts_digest: Annotated[str, Meta(max_length=100)] = ""
     schema: str = "hw.alerts.exchange/1"
 
@@ -81,7 +82,15 @@ def offer(state: State, local_node: str, *, is_server: bool = False) -> AlertExc
     )
     flood = tuple(entries) if len(own) >= CONDITIONS_MAX else ()
     silences, retirements = tuple(controls.silences.values()), tuple(controls.retirements.values())
-    return AlertExchange(silences, retirements, acknowledgements, flood, own if is_server else ())
+    return AlertExchange(silences, retirements, acknowledgements, flood, msgspec.to_builtins(own if is_server else ()))
+
+
+def alerts_of(exchange: AlertExchange) -> list[Alert]:
+    """A server's alerts. They are untyped in the exchange, which keeps their stored form out of the API's schema."""
+    try:
+        return msgspec.convert(exchange.alerts, list[Alert])
+    except msgspec.ValidationError as error:
+        raise Refused(f"cannot read the alerts of another server: {error}") from None
 
 
 def as_request(exchange: AlertExchange) -> AlertExchange:

@@ -137,7 +137,7 @@ class AlertReplication:
     async def _receive(self, node: str, response: AlertExchange) -> None:
         if self._context.nodes.peers.is_edge(node):
             response = alert_exchange.confined(response, node, is_incoming=True)
-        elif self.standby.record(node, response.alerts):
+        elif self.standby.record(node, alert_exchange.alerts_of(response)):
             self._context.controller.conditions.notify()
         await self._merge(response, node)
         if (flood := alert_exchange.flood_of(response, node)) != self.floods.get(node):
