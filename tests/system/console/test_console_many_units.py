@@ -72,7 +72,7 @@ def test_a_page_is_there_after_few_requests(tab: Tab) -> None:
     files = [url for url in asked if not url.startswith(("api/", "alerts?"))]
     assert [url.partition("?")[0] for url in files if ".svg" not in url] == ["", "console.css", "console.js"]
     assert "session" not in asked  # the page came with the answer
-    assert len(asked) - len(files) <= 5  # alerts, events, next runs, apps and pauses
+    assert len(asked) - len(files) <= 6  # alerts, rules, events, next runs, apps and pauses
 
 
 @pytest.mark.nightly

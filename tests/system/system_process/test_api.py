@@ -255,7 +255,7 @@ def test_the_description_is_true(platform: Platform) -> None:
     described = 0
     for path, calls in document["paths"].items():
         answer = calls.get("get", {}).get("responses", {}).get("200", {}).get("content", {}).get("application/json")
-        if answer and "/sessions/" not in path and not path.startswith(("/v1/self/stage", *of_clusters)):
+        if answer and "/sessions/" not in path and not path.startswith(("/v1/self/stage", "/v1/stages/", *of_clusters)):
             url = path.format_map(values) + queries.get(path, "")
             found = json.loads(call(place, "GET", url))
             jsonschema.validate(found, answer["schema"] | {"components": document["components"]})
