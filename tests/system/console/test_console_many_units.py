@@ -72,7 +72,8 @@ def test_a_page_is_there_after_few_requests(tab: Tab) -> None:
     files = [url for url in asked if not url.startswith(("api/", "alerts?"))]
     assert [url.partition("?")[0] for url in files if ".svg" not in url] == ["", "console.css", "console.js"]
     assert "session" not in asked  # the page came with the answer
-    assert len(asked) - len(files) <= 6  # alerts, rules, events, next runs, apps and pauses
+    resources = {*asked} - {*files, "api/v1/records?sort=lag"}  # a live update or the lag check may already have run
+    assert len(resources) <= 6, resources  # alerts, rules, events, next runs, apps and pauses
 
 
 @pytest.mark.nightly
