@@ -1,4 +1,4 @@
-"""What readers get from an archive whose stage was edited or restored, or which has lost files."""
+"""Queries on an archive whose stage was edited or restored, or which has lost files."""
 
 from __future__ import annotations
 

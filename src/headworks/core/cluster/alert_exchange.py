@@ -1,4 +1,4 @@
-"""What two nodes exchange about alerts, and what each accepts from the other. Pure.
+"""The messages that replicate alerts between nodes, and their validation. Pure.
 
 An edge node learns only the acknowledgements of its own alerts, and its silences and acknowledgements affect no other
 node. Read next: `system/alerts/replication.py`.

@@ -1,1 +1,1 @@
-"""What operators do with alerts: listing them across nodes, and sharing silences and acknowledgements."""
+"""Lists alerts across nodes, and replicates silences and acknowledgements."""
