@@ -63,7 +63,7 @@ COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
         "backfill": ("schedules", "Run a scheduled task for a past time range."),
     },
     "Configuration": {
-        "validate": ("configuration", "Check a configuration without applying it."),
+        "validate": ("validate", "Check a configuration without applying it."),
         "plan": ("configuration", "Preview the changes that a configuration would make."),
         "apply": ("configuration", "Apply a configuration or a saved plan."),
         "config": ("configuration", "Show the applied configuration."),
