@@ -389,7 +389,7 @@ def _follow(cli: CliContext, client: Client, deployment: Upgrade, timeout_s: flo
 
 def plan_lines(response: Upgrade, display: Display) -> list[str]:
     """`hw.upgrade/1` as a table of the changes in each wave, with their reasons."""
-    from headworks.cli.commands.configuration import STEP_COLOURS
+    from headworks.cli.plan_output import STEP_COLOURS
 
     head = f"{response['app']}: {response['from'] or 'nothing'} → {response['to']}"
     rows = []

@@ -1,4 +1,4 @@
-"""`hw validate`, `plan`, `apply`, `explain`, `config`: checking, previewing and applying configuration files.
+"""`hw plan`, `apply`, `explain`, `config`: previewing and applying configuration files.
 
 A plan's token identifies both the applied configuration and the one in the files. `hw apply --plan TOKEN` applies
 exactly that plan. If either side has changed since, it fails with a conflict (exit status 7) and changes nothing.
@@ -10,18 +10,17 @@ import json
 import os
 import shlex
 import sys
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from headworks.cli.context import CliContext, print_lines, terminal_width
 from headworks.cli.options import move_option, output_options
+from headworks.cli.plan_output import plan_lines, plan_response
 from headworks.cli.replicated_services import (
     await_conversions,
     await_replicas,
     planned_replicas,
-    replica_lines,
     submit_replicas,
     with_replica_token,
 )
@@ -29,13 +28,12 @@ from headworks.cli.text import Display, columns, wrap_line
 from headworks.client import Answer, Client, find_home
 from headworks.client.responses import Config
 from headworks.config.reading.applied_from import as_typed
-from headworks.config.reading.locate import file_in, file_of
+from headworks.config.reading.locate import file_of
 from headworks.config.reading.platform_name import name_of_platform
-from headworks.errors import Conflict, NotFound, Refused, Unavailable
+from headworks.errors import Conflict, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
-from headworks.names import short
 from headworks.operations.applied_files import note_files
 from headworks.operations.drift import warn_of_outdated
 from headworks.operations.machine_hints import hints
@@ -44,18 +42,6 @@ from headworks.operations.services.downloads import download_lines, install_prog
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan
     from headworks.model.specs import PlatformSpec
-
-STEP_COLOURS = {
-    "create": "green",
-    "reload": "cyan",
-    "run": "green",
-    "restart": "yellow",
-    "recreate": "magenta",
-    "remove": "red",
-    "change": "cyan",
-    "release": "yellow",
-    "none": "dim",
-}
 
 
 def files(function: Any) -> Any:
@@ -113,40 +99,6 @@ def read(cli: CliContext, path: str | None, extra: tuple[str, ...], *, applying:
     return load(paths, checks=Checks.here(cli.home))
 
 
-def app_directory(path: str) -> str | None:
-    """The directory of a deployable app, or None if the path refers to a platform."""
-    from headworks.config.deployed_app import APP_FILES
-
-    directory, name = os.path.split(path)
-    if name in APP_FILES and os.path.isfile(path):
-        return directory or "."
-    is_app = file_in(path) is None and any(os.path.isfile(os.path.join(path, file)) for file in APP_FILES)
-    return path if is_app else None
-
-
-def _read_app(cli: CliContext, directory: str) -> Loaded:
-    """Load an app as `hw deploy` would."""
-    import msgspec
-
-    from headworks.config import Checks, Loaded
-    from headworks.config.deployed_app import PlatformContext
-    from headworks.model.digests import config_digest
-    from headworks.model.specs import PlatformSpec
-    from headworks.operations.releases.deployment import platform_context
-    from headworks.operations.releases.preparation import load_shown
-
-    try:
-        context = platform_context(cli.client())
-    except (NotFound, Unavailable):
-        cli.message("no platform is running, so the units and topics of other apps are unknown", "yellow")
-        context = PlatformContext(PlatformSpec("platform", {}), os.path.abspath(directory))
-    checks = Checks(environment=dict(os.environ), home=context.home)
-    app = load_shown(Path(directory).resolve(), directory, context, checks)
-    spec = msgspec.structs.replace(app.spec, digest=config_digest(app.spec))
-    paths = tuple(os.path.join(directory, file) for file in app.files)
-    return Loaded(spec, paths, app.warnings, deprecations=app.deprecations)
-
-
 def choose_home(cli: CliContext, named: list[str], *, move: bool) -> None:
     """Select the home: the one that the user specified, or else that of the platform in these files.
 
@@ -168,43 +120,6 @@ def choose_home(cli: CliContext, named: list[str], *, move: bool) -> None:
         load(named)  # reports all errors
         raise
     cli.home_given = str(find_home.home_for(name, directory, move=move))
-
-
-@click.command()
-@files
-@output_options
-@click.pass_obj
-def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
-    """Check a configuration without applying it.
-
-    Reports all errors with their locations and exits with status 2 if there are any. PATH may also be a directory with
-    an app.yaml, which is checked against the running units as `hw deploy` would check it.
-
-    Also reports deprecated spellings, which do not affect the exit status.
-    """
-    from headworks.config import ConfigError
-
-    app = None if path is None or more else app_directory(path)
-    try:
-        loaded = read(cli, path, more) if app is None else _read_app(cli, app)
-    except ConfigError as error:
-        if cli.is_program:
-            report = {"schema": "hw.validate/1", "valid": False, "mistakes": error.detail["mistakes"]}
-            cli.show(report, lambda *_: ())
-        raise
-    response: Answer = {
-        "schema": "hw.validate/1", "valid": True, "platform": loaded.spec.name, "digest": loaded.spec.digest, "files":
-        list(loaded.files), "units": sorted(loaded.spec.units), "warnings": [warning.render() for warning in
-        loaded.warnings], "deprecations": [notice.render() for notice in loaded.deprecations],
-    }  # fmt: skip
-    print_warnings(cli, loaded)
-    for notice in loaded.deprecations:
-        cli.message(notice.render(terminal_width(sys.stderr)), "yellow")
-    cli.show(
-        response,
-        lambda data, _: [f"{', '.join(data['files'])}: valid, {pluralize(len(data['units']), 'unit')}"],
-        lambda data: data["units"],
-    )
 
 
 @click.command()
@@ -356,49 +271,6 @@ def print_note(cli: CliContext, response: Config) -> None:
 def _is_new(cli: CliContext) -> bool:
     """Whether the platform has never been started."""
     return not (cli.home / Layout.STORE_FOLDER).exists()
-
-
-def plan_response(planned: Plan, replicas: list[Answer] | None = None) -> Answer:
-    """`hw.plan/1`."""
-    import msgspec
-
-    changes, topics = msgspec.to_builtins(planned.changes), msgspec.to_builtins(planned.topics)
-    fields = {"token": planned.token, "changed": planned.changed, "changes": changes, "topics": topics}
-    if replicas:
-        fields |= {"changed": True, "replicated": replicas}
-    if planned.pools:
-        fields["pools"] = msgspec.to_builtins(planned.pools)
-    if planned.store is not None:
-        fields["store"] = {"from": planned.store[0], "to": planned.store[1]}
-    return {"schema": "hw.plan/1", **fields}
-
-
-def plan_lines(planned: Plan, display: Display, replicas: list[Answer] | None = None) -> list[str]:
-    """A plan as a table of changes and their reasons. Unchanged units are only counted."""
-    rows = []
-    for change in planned.changes:
-        if change.step != "none":
-            first, *rest = change.why or ("",)
-            rest += ["applies without a restart"] if change.step == "reload" else []
-            rows.append([display.paint(change.step, STEP_COLOURS[change.step]), short(change.unit), first])
-            rows += [["", "", reason] for reason in rest]
-    for topic in planned.topics:
-        first, *rest = topic.why
-        rows.append([display.paint(topic.step, STEP_COLOURS[topic.step]), f"topic {topic.topic}", first])
-        rows += [["", "", reason] for reason in rest]
-    rows += [
-        [display.paint(pool.step, STEP_COLOURS[pool.step]), f"pool {pool.pool}", pool.why] for pool in planned.pools
-    ]
-    if planned.store is not None:
-        moves = f"engines.store: {' → '.join(planned.store)}"
-        rows.append([display.paint("change", STEP_COLOURS["change"]), "cluster store", moves])
-    unchanged = sum(change.step == "none" for change in planned.changes)
-    counted = [f"{pluralize(unchanged, 'unit')} unchanged"] if unchanged else []
-    if replicas:
-        return [*replica_lines(replicas), *(plan_lines(planned, display) if rows else counted)]
-    if not rows:
-        return ["only platform settings change" if planned.changed else ", ".join(["nothing to change", *counted])]
-    return [*columns(["STEP", "UNIT", "REASON"], rows, display), *counted]
 
 
 def _known_fields(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:

@@ -1,0 +1,92 @@
+"""`hw validate`: checking the files of a platform or an app."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from headworks.cli.commands.configuration import files, print_warnings, read
+from headworks.cli.context import CliContext, terminal_width
+from headworks.cli.options import output_options
+from headworks.client import Answer
+from headworks.config.reading.locate import file_in
+from headworks.errors import NotFound, Unavailable
+from headworks.foundation.sizes import pluralize
+
+if TYPE_CHECKING:
+    from headworks.config import Loaded
+
+
+@click.command()
+@files
+@output_options
+@click.pass_obj
+def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
+    """Check a configuration without applying it.
+
+    Reports all errors with their locations and exits with status 2 if there are any. PATH may also be a directory with
+    an app.yaml, which is checked against the running units as `hw deploy` would check it.
+
+    Also reports deprecated spellings, which do not affect the exit status.
+    """
+    from headworks.config import ConfigError
+
+    app = None if path is None or more else app_directory(path)
+    try:
+        loaded = read(cli, path, more) if app is None else _read_app(cli, app)
+    except ConfigError as error:
+        if cli.is_program:
+            report = {"schema": "hw.validate/1", "valid": False, "mistakes": error.detail["mistakes"]}
+            cli.show(report, lambda *_: ())
+        raise
+    response: Answer = {
+        "schema": "hw.validate/1", "valid": True, "platform": loaded.spec.name, "digest": loaded.spec.digest, "files":
+        list(loaded.files), "units": sorted(loaded.spec.units), "warnings": [warning.render() for warning in
+        loaded.warnings], "deprecations": [notice.render() for notice in loaded.deprecations],
+    }  # fmt: skip
+    print_warnings(cli, loaded)
+    for notice in loaded.deprecations:
+        cli.message(notice.render(terminal_width(sys.stderr)), "yellow")
+    cli.show(
+        response,
+        lambda data, _: [f"{', '.join(data['files'])}: valid, {pluralize(len(data['units']), 'unit')}"],
+        lambda data: data["units"],
+    )
+
+
+def app_directory(path: str) -> str | None:
+    """The directory of a deployable app, or None if the path refers to a platform."""
+    from headworks.config.deployed_app import APP_FILES
+
+    directory, name = os.path.split(path)
+    if name in APP_FILES and os.path.isfile(path):
+        return directory or "."
+    is_app = file_in(path) is None and any(os.path.isfile(os.path.join(path, file)) for file in APP_FILES)
+    return path if is_app else None
+
+
+def _read_app(cli: CliContext, directory: str) -> Loaded:
+    """Load an app as `hw deploy` would."""
+    import msgspec
+
+    from headworks.config import Checks, Loaded
+    from headworks.config.deployed_app import PlatformContext
+    from headworks.model.digests import config_digest
+    from headworks.model.specs import PlatformSpec
+    from headworks.operations.releases.deployment import platform_context
+    from headworks.operations.releases.preparation import load_shown
+
+    try:
+        context = platform_context(cli.client())
+    except (NotFound, Unavailable):
+        cli.message("no platform is running, so the units and topics of other apps are unknown", "yellow")
+        context = PlatformContext(PlatformSpec("platform", {}), os.path.abspath(directory))
+    checks = Checks(environment=dict(os.environ), home=context.home)
+    app = load_shown(Path(directory).resolve(), directory, context, checks)
+    spec = msgspec.structs.replace(app.spec, digest=config_digest(app.spec))
+    paths = tuple(os.path.join(directory, file) for file in app.files)
+    return Loaded(spec, paths, app.warnings, deprecations=app.deprecations)
