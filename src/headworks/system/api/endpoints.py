@@ -1,6 +1,6 @@
 """Declares endpoints next to their handlers, in the module named after the resource.
 
-    @endpoint("GET", "/v1/units", query=("name*",))
+    @endpoint("GET", "/v1/units", role="viewer", query=("name*",))
     async def units(context: ApiContext, http: Http) -> Units:
         "All instances, or those of `name`."
 
@@ -22,6 +22,7 @@ from msgspec import Struct
 from starlette.requests import Request
 from starlette.responses import Response
 
+from headworks.roles import Role
 from headworks.system.api.context import ApiContext
 
 Http = Request  # avoids a clash with the model's `Request`
@@ -37,6 +38,8 @@ class Endpoint(Struct, frozen=True):
     query: Mapping[str, str]  # parameter names and their JSON types
     body: Any  # JSON body type; `bytes` for a raw body, None for no body
     status: int
+    roles: tuple[Role, ...] = ()  # a grant needs one of these; if empty, all grants are refused
+    ssh_only: bool = False  # not exposed through the console
     nodes: bool = False  # other nodes of the platform may call it
     edges: bool = False  # edge nodes may call it; the handler checks their grant
     guests: bool = False  # machines that are joining may call it
@@ -68,6 +71,7 @@ def endpoint(
     method: str,
     path: str,
     *,
+    role: Role | tuple[Role, ...] = (),
     query: Iterable[str] = (),
     numbers: Iterable[str] = (),
     body: Any = None,
@@ -77,16 +81,17 @@ def endpoint(
     """Declare a function as an endpoint.
 
     `query` lists the string parameters, with a `*` suffix if repeatable, and `numbers` the numeric ones. `callers` sets
-    the access flags of `Endpoint`, such as `nodes=True`.
+    the access flags of `Endpoint`, such as `nodes=True`. `role` is the role that a grant needs, or its alternatives.
     """
     node_parameter = ("node*",) if callers.get("anywhere") else ()
     strings = {
         name.removesuffix("*"): "array" if name.endswith("*") else "string" for name in (*query, *node_parameter)
     }
     parameters = strings | dict.fromkeys(numbers, "number")
+    roles = (role,) if isinstance(role, str) else role
 
     def declare(handler: Handler) -> Handler:
-        _declared.append(Endpoint(method, path, handler, parameters, body, status, **callers))
+        _declared.append(Endpoint(method, path, handler, parameters, body, status, roles, **callers))
         return handler
 
     return declare

@@ -19,7 +19,7 @@ _KIND = re.compile(r":\w+}")  # Starlette's type suffix on a path parameter
 _SCHEMES = {"run": {"type": "http", "scheme": "bearer", "description": "HEADWORKS_TOKEN of a run"}}
 
 
-@endpoint("GET", "/openapi.json")
+@endpoint("GET", "/openapi.json", role="admin")
 async def openapi(context: ApiContext, http: Http) -> Response:
     """Get the OpenAPI document for this API."""
     return Response(document(), media_type="application/json")

@@ -57,7 +57,7 @@ class DrainBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     draining: bool
 
 
-@endpoint("GET", "/v1/shares")
+@endpoint("GET", "/v1/shares", role="admin")
 async def shares(context: ApiContext, http: Http) -> Assignments:
     """List each node's assignment of cluster apps."""
     cluster = context.nodes.apps
@@ -82,7 +82,7 @@ async def shares(context: ApiContext, http: Http) -> Assignments:
     return Assignments(shapes)
 
 
-@endpoint("PUT", "/v1/shares/{node}", query=("force",), body=DrainBody)
+@endpoint("PUT", "/v1/shares/{node}", role="admin", query=("force",), body=DrainBody)
 async def drain(context: ApiContext, http: Http) -> Assignments:
     """Drain a node, or end the drain."""
     if context.nodes.apps is None:
@@ -96,7 +96,7 @@ async def drain(context: ApiContext, http: Http) -> Assignments:
     return msgspec.structs.replace(await shares(context, http), handed_over=moved or msgspec.UNSET)
 
 
-@endpoint("POST", "/v1/shares/{node}/accepted", nodes=True)
+@endpoint("POST", "/v1/shares/{node}/accepted", role="admin", nodes=True)
 async def accept(context: ApiContext, http: Http) -> AssignmentShape:
     """Make a node accept its assignment from a cluster store that was replaced or restored."""
     name, membership = http.path_params["node"], context.nodes

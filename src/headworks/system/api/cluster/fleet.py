@@ -42,7 +42,7 @@ class Fleet(msgspec.Struct, frozen=True):
     schema: str = "hw.fleet/1"
 
 
-@endpoint("GET", "/v1/fleet")
+@endpoint("GET", "/v1/fleet", role="viewer")
 async def fleet(context: ApiContext, http: Http) -> Fleet:
     """List each node's releases, last contact and backlog."""
     apps, members = context.nodes.apps, context.nodes.members

@@ -25,7 +25,7 @@ class InventoryList(MergedResponse, frozen=True):
         return cls([node for name in sorted(answers) for node in answers[name].nodes])
 
 
-@endpoint("GET", "/v1/inventory", anywhere=True)
+@endpoint("GET", "/v1/inventory", role="viewer", anywhere=True)
 async def inventory(context: ApiContext, http: Http) -> InventoryList:
     """Get a node's hardware, operating system and capabilities."""
     name = context.nodes.identity.name if context.nodes.identity is not None else ""

@@ -28,7 +28,7 @@ class KafkaAccount(msgspec.Struct, frozen=True):
     schema: str = "hw.kafka-account/1"
 
 
-@endpoint("POST", "/v1/nodes/kafka/account", body=KafkaPassword, edges=True)
+@endpoint("POST", "/v1/nodes/kafka/account", role="admin", body=KafkaPassword, edges=True)
 async def register_kafka_account(context: ApiContext, http: Http) -> KafkaAccount:
     """Set the calling edge node's password in the hosted Kafka cluster."""
     from headworks.system.nodes.edge.edge_kafka import create_account

@@ -43,7 +43,7 @@ class MigrationShape(msgspec.Struct, frozen=True):
     schema: str = "hw.topic-migration-state/1"
 
 
-@endpoint("GET", PATH, nodes=True)
+@endpoint("GET", PATH, role="admin", nodes=True)
 async def node_migration(context: ApiContext, http: Http) -> NodeMigration:
     """Show whether this node can use, or uses, the migrated topics."""
     shared = context.node_topics.shared
@@ -51,7 +51,7 @@ async def node_migration(context: ApiContext, http: Http) -> NodeMigration:
     return NodeMigration(context.broker.topic_place.here, switched, obstacles=_obstacles(context))
 
 
-@endpoint("POST", PATH, body=MigrationBody)
+@endpoint("POST", PATH, role="admin", body=MigrationBody)
 async def advance_migration(context: ApiContext, http: Http) -> MigrationShape:
     """Pause or switch the topics for a running `hw topic migrate`, and show the state of all servers."""
     from headworks.system.nodes.peers import Question

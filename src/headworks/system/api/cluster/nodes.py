@@ -129,7 +129,7 @@ class LabelsBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     labels: dict[str, str]
 
 
-@endpoint("GET", "/v1/nodes", nodes=True, edges=True)
+@endpoint("GET", "/v1/nodes", role="viewer", ssh_only=True, nodes=True, edges=True)
 async def nodes(context: ApiContext, http: Http) -> NodeList:
     """List nodes and their status."""
     listing, cluster = _listed(context.nodes), context.nodes.apps
@@ -190,7 +190,7 @@ def _shapes(membership: Nodes) -> Iterator[NodeShape]:
         )
 
 
-@endpoint("POST", "/v1/nodes/invitations", body=NewInvitation)
+@endpoint("POST", "/v1/nodes/invitations", role="admin", body=NewInvitation)
 async def invite(context: ApiContext, http: Http) -> InvitationShape:
     """Create a join token. The first request makes this platform the first node of a cluster."""
     body, by = await body_of(http, NewInvitation, BODY_BYTES_MAX), await caller_of(http)
@@ -212,7 +212,7 @@ async def invite(context: ApiContext, http: Http) -> InvitationShape:
     )
 
 
-@endpoint("POST", "/v1/nodes/setup", body=SetupRequest, guests=True)
+@endpoint("POST", "/v1/nodes/setup", role="admin", body=SetupRequest, guests=True)
 async def download_setup(context: ApiContext, http: Http) -> Response:
     """Download the manifest or a chunk of the files that install Headworks on an invited machine."""
     body = await body_of(http, SetupRequest, BODY_BYTES_MAX)
@@ -222,14 +222,14 @@ async def download_setup(context: ApiContext, http: Http) -> Response:
     return Response(await asyncio.to_thread(manifest, directory))
 
 
-@endpoint("GET", "/v1/nodes/authority", nodes=True, guests=True)
+@endpoint("GET", "/v1/nodes/authority", role="admin", nodes=True, guests=True)
 async def authority(context: ApiContext, http: Http) -> PlainTextResponse:
     """Get the cluster's CA certificate in PEM format."""
     _require_inviter(context)
     return PlainTextResponse((Path(context.home) / Layout.NODE_AUTHORITY).read_text())
 
 
-@endpoint("POST", "/v1/nodes", body=NewNode, guests=True)
+@endpoint("POST", "/v1/nodes", role="admin", body=NewNode, guests=True)
 async def add_node(context: ApiContext, http: Http) -> Admitted:
     """Admit an invited machine to the cluster."""
     node = _require_inviter(context).joined
@@ -252,7 +252,7 @@ def _require_inviter(context: ApiContext) -> Nodes:
     return context.nodes
 
 
-@endpoint("POST", "/v1/nodes/membership", body=JoinBody)
+@endpoint("POST", "/v1/nodes/membership", role="admin", body=JoinBody)
 async def join(context: ApiContext, http: Http) -> NodeList:
     """Join a cluster with a join token."""
     body = await body_of(http, JoinBody, BODY_BYTES_MAX)
@@ -260,7 +260,7 @@ async def join(context: ApiContext, http: Http) -> NodeList:
     return _listed(context.nodes)
 
 
-@endpoint("PUT", "/v1/nodes/address", body=AddressBody)
+@endpoint("PUT", "/v1/nodes/address", role="admin", body=AddressBody)
 async def readdress(context: ApiContext, http: Http) -> NodeList:
     """Change this node's advertised address, or the address at which it reaches the first node."""
     body = await body_of(http, AddressBody, BODY_BYTES_MAX)
@@ -268,7 +268,7 @@ async def readdress(context: ApiContext, http: Http) -> NodeList:
     return _listed(context.nodes)
 
 
-@endpoint("PUT", "/v1/nodes/first", body=FirstBody, nodes=True)
+@endpoint("PUT", "/v1/nodes/first", role="admin", body=FirstBody, nodes=True)
 async def find_first(context: ApiContext, http: Http) -> NodeList:
     """Update the first node's address, after verifying the node's identity there."""
     membership, address = context.nodes, (await body_of(http, FirstBody, BODY_BYTES_MAX)).first
@@ -277,14 +277,14 @@ async def find_first(context: ApiContext, http: Http) -> NodeList:
     return _listed(membership)
 
 
-@endpoint("PUT", "/v1/nodes/{name}/labels", body=LabelsBody)
+@endpoint("PUT", "/v1/nodes/{name}/labels", role="admin", body=LabelsBody)
 async def label(context: ApiContext, http: Http) -> NodeList:
     """Change a node's labels."""
     await context.nodes.label(http.path_params["name"], (await body_of(http, LabelsBody, BODY_BYTES_MAX)).labels)
     return _listed(context.nodes)
 
 
-@endpoint("DELETE", "/v1/nodes/{name}", query=("force",))
+@endpoint("DELETE", "/v1/nodes/{name}", role="admin", query=("force",))
 async def remove(context: ApiContext, http: Http) -> NodeList:
     """Remove a node from the cluster. Its units keep running."""
     membership, name = context.nodes, http.path_params["name"]
@@ -339,7 +339,7 @@ def _cluster_store(context: ApiContext) -> ClusterStore:
     return context.nodes.shared_store
 
 
-@endpoint("PUT", STORE_PATH, body=NewPlace)
+@endpoint("PUT", STORE_PATH, role="admin", body=NewPlace)
 async def move(context: ApiContext, http: Http) -> StorePlaceShape:
     """Migrate the cluster store to another location."""
     shared, body = _cluster_store(context), await body_of(http, NewPlace, BODY_BYTES_MAX)
@@ -355,14 +355,14 @@ async def _describe_store(shared: ClusterStore) -> StorePlaceShape:
     return StorePlaceShape(shared.place.address, shared.place.node, await version_warning(shared))
 
 
-@endpoint("GET", f"{STORE_PATH}/server")
+@endpoint("GET", f"{STORE_PATH}/server", role="admin")
 async def store_server(context: ApiContext, http: Http) -> StorePlaceShape:
     """Describe the cluster store's server, with a warning if its version is unsafe."""
     shared = context.nodes.shared_store
     return await _describe_store(shared) if shared is not None else StorePlaceShape("", "")
 
 
-@endpoint("GET", STORE_UNITS_PATH, nodes=True)
+@endpoint("GET", STORE_UNITS_PATH, role="admin", nodes=True)
 async def store_units(context: ApiContext, http: Http) -> StoreUnits:
     """List the units of an app that serve the cluster store on this node."""
     from headworks.system.nodes.store.store_server import local_units
@@ -371,7 +371,7 @@ async def store_units(context: ApiContext, http: Http) -> StoreUnits:
     return StoreUnits(await asyncio.to_thread(local_units, shared.home, state, shared.place.address, app))
 
 
-@endpoint("GET", STORE_PATH, nodes=True)
+@endpoint("GET", STORE_PATH, role="admin", nodes=True)
 async def place(context: ApiContext, http: Http) -> StoreNotice:
     """Get the location of the cluster store.
 
@@ -383,7 +383,7 @@ async def place(context: ApiContext, http: Http) -> StoreNotice:
     return notice if calling_node(http) is not None else msgspec.structs.replace(notice, secrets={}, authority_key="")
 
 
-@endpoint("POST", STORE_PATH, query=("check",), body=StoreNotice, nodes=True)
+@endpoint("POST", STORE_PATH, role="admin", query=("check",), body=StoreNotice, nodes=True)
 async def follow(context: ApiContext, http: Http) -> StoreNotice:
     """Switch to the cluster store's new location; `check=1` only tests access."""
     from headworks.system.nodes.store.store_move import SWITCH_S, probe_location
@@ -404,7 +404,7 @@ class ConfirmedLocation(msgspec.Struct, frozen=True):
     schema: str = "hw.store-location/1"
 
 
-@endpoint("GET", f"{STORE_PATH}/location")
+@endpoint("GET", f"{STORE_PATH}/location", role="admin")
 async def confirm_location(context: ApiContext, http: Http) -> ConfirmedLocation:
     """Get the location of the cluster store after checking that it is available and not being moved."""
     shared = _store_node(context).cluster_store
@@ -416,7 +416,7 @@ async def confirm_location(context: ApiContext, http: Http) -> ConfirmedLocation
     return ConfirmedLocation(location.number, location.address, location.node)
 
 
-@endpoint("POST", f"{STORE_PATH}/recovery")
+@endpoint("POST", f"{STORE_PATH}/recovery", role="admin")
 async def recover_hosted_store(context: ApiContext, http: Http) -> ConfirmedLocation:
     """Recover a hosted cluster store that has lost its majority into this node's embedded store."""
     from headworks.system.nodes.store.store_recovery import recover_store

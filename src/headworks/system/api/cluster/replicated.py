@@ -21,7 +21,7 @@ class ReplicatedServices(msgspec.Struct, frozen=True):
     schema: str = "hw.replicated/1"
 
 
-@endpoint("GET", "/v1/replicated", query=("check_shutdown",))
+@endpoint("GET", "/v1/replicated", role="admin", query=("check_shutdown",))
 async def replicated_services(context: ApiContext, http: Http) -> ReplicatedServices:
     """List replicated services and their members; `check_shutdown=1` fails if a quorum needs this node."""
     if is_set(http, "check_shutdown"):
@@ -29,7 +29,7 @@ async def replicated_services(context: ApiContext, http: Http) -> ReplicatedServ
     return ReplicatedServices([health for health in (await context.replicas.survey()).values() if health.members])
 
 
-@endpoint("GET", "/v1/replicated/{name}")
+@endpoint("GET", "/v1/replicated/{name}", role="admin")
 async def replicated_service(context: ApiContext, http: Http) -> ReplicatedServices:
     """Get the members of a replicated service."""
     name, catalog = http.path_params["name"], context.replicas
@@ -39,20 +39,20 @@ async def replicated_service(context: ApiContext, http: Http) -> ReplicatedServi
     return ReplicatedServices([health or health_of(catalog.definitions[name], [catalog.local[name].report()])])
 
 
-@endpoint("PUT", "/v1/replicated/{name}", body=Definition)
+@endpoint("PUT", "/v1/replicated/{name}", role="admin", body=Definition)
 async def change_definition(context: ApiContext, http: Http) -> ReplicatedServices:
     """Submit the next revision of a replicated service."""
     await commit_change(context.replicas, await _definition(http))
     return await replicated_service(context, http)
 
 
-@endpoint("POST", "/v1/nodes/replicated", body=ReplicaExchange, nodes=True)
+@endpoint("POST", "/v1/nodes/replicated", role="admin", body=ReplicaExchange, nodes=True)
 async def exchange_replicas(context: ApiContext, http: Http) -> ReplicaExchange:
     """Exchange the state of replicated services between servers."""
     return await context.replicas.respond(await body_of(http, ReplicaExchange))
 
 
-@endpoint("PUT", "/v1/nodes/replicated/{name}", query=("check",), body=Definition, nodes=True)
+@endpoint("PUT", "/v1/nodes/replicated/{name}", role="admin", query=("check",), body=Definition, nodes=True)
 async def store_definition(context: ApiContext, http: Http) -> ReplicaExchange:
     """Store a definition from another server; `check=1` only validates it."""
     if is_set(http, "check"):
@@ -62,7 +62,7 @@ async def store_definition(context: ApiContext, http: Http) -> ReplicaExchange:
     return context.replicas.local_state()
 
 
-@endpoint("POST", "/v1/nodes/replicated/{name}/step-down", nodes=True)
+@endpoint("POST", "/v1/nodes/replicated/{name}/step-down", role="admin", nodes=True)
 async def step_down(context: ApiContext, http: Http) -> StepDown:
     """Make this node's member hand the leader's role to another one."""
     return StepDown(await context.replicas.step_down(http.path_params["name"], context.replicas.node))

@@ -31,7 +31,7 @@ class Changed(msgspec.Struct, frozen=True):
     schema: str = "hw.changes/1"
 
 
-@endpoint("GET", "/v1/changes", query=("prefix",), numbers=("after",))
+@endpoint("GET", "/v1/changes", role="admin", query=("prefix",), numbers=("after",))
 async def changes(context: ApiContext, http: Http) -> Changed:
     """List store changes under `prefix`.
 

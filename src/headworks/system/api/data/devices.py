@@ -58,6 +58,7 @@ def _page(query: Mapping[str, str]) -> slice:
 @endpoint(
     "GET",
     "/v1/devices",
+    role="viewer",
     query=("search", "topic", "key*", "quality", "redacted"),
     numbers=("offset", "limit"),
     anywhere=True,
@@ -78,7 +79,7 @@ async def devices(context: ApiContext, http: Http) -> Devices:
     return Devices(selected, total, unit_data.devices.evicted, context.clock.now().wall)
 
 
-@endpoint("DELETE", "/v1/devices", query=("key", "topic"))
+@endpoint("DELETE", "/v1/devices", role="admin", query=("key", "topic"))
 async def forget_device(context: ApiContext, http: Http) -> SetResult:
     """Delete the live values of a device."""
     query = http.query_params

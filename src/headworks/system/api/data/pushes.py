@@ -52,7 +52,7 @@ class PushList(msgspec.Struct, frozen=True):
     schema: str = "hw.pushes/1"
 
 
-@endpoint("POST", "/v1/pushes", query=("check",), body=NewPush, anywhere=True)
+@endpoint("POST", "/v1/pushes", role="admin", query=("check",), body=NewPush, anywhere=True)
 async def push(context: ApiContext, http: Http) -> PushesSent:
     """Send a message to running units; `check=1` only checks that they are running.
 

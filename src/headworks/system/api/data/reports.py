@@ -14,7 +14,7 @@ from headworks.system.api.shapes import StoredId
 from headworks.system.unit_data.reports import Reports, read, reported
 
 
-@endpoint("GET", "/v1/reports/{name:path}")
+@endpoint("GET", "/v1/reports/{name:path}", role="admin")
 async def reports(context: ApiContext, http: Http) -> Reports:
     """List an instance's reports."""
     matches = names.resolve(http.path_params["name"], context.controller.state.instances)

@@ -101,7 +101,7 @@ def _record(item: Item, data: bytes) -> SharedRecord:
     return SharedRecord(item.id, item.sent_time, item.sent_by, text, item.headers_version, coded)
 
 
-@endpoint("GET", "/v1/shared/{app}")
+@endpoint("GET", "/v1/shared/{app}", role="admin")
 @endpoint("GET", "/v1/self/shared", query=("app",))
 async def names(context: ApiContext, http: Http) -> SharedNames:
     """List an app's shared data tables."""
@@ -109,7 +109,7 @@ async def names(context: ApiContext, http: Http) -> SharedNames:
     return SharedNames(app, await asyncio.to_thread(context.unit_data.tables.files.names, app))
 
 
-@endpoint("GET", "/v1/shared/{app}/{table}", numbers=("after", "limit", "wait"))
+@endpoint("GET", "/v1/shared/{app}/{table}", role="admin", numbers=("after", "limit", "wait"))
 @endpoint("GET", TABLE, query=("app",), numbers=("after", "limit", "wait"))
 async def table(context: ApiContext, http: Http) -> Shared:
     """Read the shared data records following `after`; `wait` enables long polling."""

@@ -79,7 +79,7 @@ def store_with(context: ApiContext, key: str) -> tuple[Store, str]:
     return context.store, ""
 
 
-@endpoint("GET", "/v1/store", query=("prefix", "after"))
+@endpoint("GET", "/v1/store", role="admin", query=("prefix", "after"))
 async def entries(context: ApiContext, http: Http) -> Entries:
     """List store keys under `prefix`."""
     prefix, after = http.query_params.get("prefix", USER_PREFIX).rstrip("/"), http.query_params.get("after")
@@ -94,7 +94,7 @@ async def entries(context: ApiContext, http: Http) -> Entries:
     return Entries(shapes, more)
 
 
-@endpoint("GET", "/v1/store/{key:path}")
+@endpoint("GET", "/v1/store/{key:path}", role="admin")
 async def read(context: ApiContext, http: Http) -> Response:
     """Get the value of a store entry.
 
@@ -120,7 +120,7 @@ async def _read_chunked(store: Store, key: str) -> tuple[Entry, bytes]:
     return fetched.entry, reassemble(key, fetched.entry.value, {chunk.key: chunk.value for chunk in listed.entries})
 
 
-@endpoint("PUT", "/v1/store/{key:path}", body=bytes)
+@endpoint("PUT", "/v1/store/{key:path}", role="admin", body=bytes)
 async def write(context: ApiContext, http: Http) -> Entries:
     """Set an entry under /user or /shared/user to the request body."""
     key = _own_key(http)
@@ -130,7 +130,7 @@ async def write(context: ApiContext, http: Http) -> Entries:
     return Entries([EntryShape(key, revision, len(value))])
 
 
-@endpoint("DELETE", "/v1/store/{key:path}")
+@endpoint("DELETE", "/v1/store/{key:path}", role="admin")
 async def remove(context: ApiContext, http: Http) -> Entries:
     """Delete an entry under /user or /shared/user.
 

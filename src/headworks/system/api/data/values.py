@@ -40,7 +40,7 @@ class Values(msgspec.Struct, frozen=True):
     schema: str = "hw.values/1"
 
 
-@endpoint("GET", "/v1/values", query=("name*", "after"), numbers=("limit",))
+@endpoint("GET", "/v1/values", role="viewer", query=("name*", "after"), numbers=("limit",))
 @endpoint("GET", "/v1/self/values", query=("name*", "after"), numbers=("limit",))
 async def values(context: ApiContext, http: Http) -> Values:
     """Get the latest readings.
@@ -52,7 +52,7 @@ async def values(context: ApiContext, http: Http) -> Values:
     return Values(await context.unit_data.values.list(query.getlist("name"), after=query.get("after", ""), limit=limit))
 
 
-@endpoint("PUT", "/v1/values", body=dict[str, Scalar | Given])
+@endpoint("PUT", "/v1/values", role="admin", body=dict[str, Scalar | Given])
 @endpoint("PUT", "/v1/self/values", body=dict[str, Scalar | Given])
 async def write(context: ApiContext, http: Http) -> SetResult:
     """Set values by name."""
@@ -62,13 +62,13 @@ async def write(context: ApiContext, http: Http) -> SetResult:
     return SetResult(written.taken, {**unread, **written.refused})
 
 
-@endpoint("DELETE", "/v1/values", query=("name*",))
+@endpoint("DELETE", "/v1/values", role="admin", query=("name*",))
 async def forget(context: ApiContext, http: Http) -> SetResult:
     """Delete values."""
     return SetResult(await context.unit_data.values.forget(http.query_params.getlist("name")))
 
 
-@endpoint("GET", "/v1/values/watch", query=("name*",))
+@endpoint("GET", "/v1/values/watch", role="admin", query=("name*",))
 async def watch(context: ApiContext, http: Http) -> StreamingResponse:
     """Stream readings as newline-delimited JSON."""
     engine = context.unit_data.values

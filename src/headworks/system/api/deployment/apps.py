@@ -63,7 +63,7 @@ from headworks.system.requests import validate_release
 from headworks.system.views.snapshot import Snapshot
 
 
-@endpoint("GET", "/v1/apps")
+@endpoint("GET", "/v1/apps", role="viewer")
 async def apps(context: ApiContext, http: Http) -> Apps:
     """List apps with their releases and deployments."""
     state, now = context.controller.state, context.clock.now()
@@ -130,7 +130,7 @@ def upgrade_of(state: State, deployment: Deployment, now: Now) -> UpgradeShape |
     )
 
 
-@endpoint("GET", "/v1/apps/{app}/releases")
+@endpoint("GET", "/v1/apps/{app}/releases", role="viewer")
 async def releases(context: ApiContext, http: Http) -> Releases:
     """List an app's releases and their outcomes. The app `headworks` lists the versions of Headworks."""
     app, state = http.path_params["app"], context.controller.state
@@ -151,7 +151,7 @@ async def releases(context: ApiContext, http: Http) -> Releases:
     return Releases(app, [*(shape for shape in local if shape.number not in shared), *shared.values()])
 
 
-@endpoint("GET", "/v1/apps/{app}/installation", query=("release",))
+@endpoint("GET", "/v1/apps/{app}/installation", role="deployer", ssh_only=True, query=("release",))
 async def installation(context: ApiContext, http: Http) -> Installation:
     """Return the source name and variables of an app's current release, or of the latest release with a given name."""
     app, name, state = http.path_params["app"], http.query_params.get("release"), context.controller.state
@@ -214,7 +214,9 @@ def _newest_of_files(state: State, app: str) -> int:
 # --- changes
 
 
-@endpoint("POST", "/v1/apps/{app}/releases", query=("allow_move",), body=Release, status=202)
+@endpoint(
+    "POST", "/v1/apps/{app}/releases", role="deployer", ssh_only=True, query=("allow_move",), body=Release, status=202
+)
 async def add_release(context: ApiContext, http: Http) -> Upgrade:
     """Deploy a release whose files are already prepared."""
     body, by = await body_of(http, Release, BODY_BYTES_MAX), await caller_of(http)
@@ -233,7 +235,7 @@ async def add_release(context: ApiContext, http: Http) -> Upgrade:
         return await _begin(context, release, by, "new")
 
 
-@endpoint("POST", "/v1/apps/{app}/upgrade", body=UpgradeBody, status=202)
+@endpoint("POST", "/v1/apps/{app}/upgrade", role=("operator", "deployer"), body=UpgradeBody, status=202)
 async def upgrade(context: ApiContext, http: Http) -> Upgrade:
     """Deploy an existing release, or pause, resume or cancel a deployment."""
     body, app = await body_of(http, UpgradeBody), http.path_params["app"]
@@ -256,7 +258,7 @@ async def upgrade(context: ApiContext, http: Http) -> Upgrade:
         return await _begin(context, release, by, "known", only_plan=body.plan)
 
 
-@endpoint("POST", "/v1/apps/{app}/rollback", body=UpgradeBody, status=202)
+@endpoint("POST", "/v1/apps/{app}/rollback", role=("operator", "deployer"), body=UpgradeBody, status=202)
 async def rollback(context: ApiContext, http: Http) -> Upgrade:
     """Roll an app back to an earlier release, in reverse update order and without running release tasks.
 
@@ -279,7 +281,7 @@ async def rollback(context: ApiContext, http: Http) -> Upgrade:
         return await _begin(context, release, by, "back", only_plan=body.plan)
 
 
-@endpoint("DELETE", "/v1/apps/{app}", status=202)
+@endpoint("DELETE", "/v1/apps/{app}", role="admin", status=202)
 async def remove(context: ApiContext, http: Http) -> Upgrade:
     """Remove a deployed app, keeping its files and data."""
     by, app = await caller_of(http), http.path_params["app"]
@@ -297,7 +299,7 @@ async def remove(context: ApiContext, http: Http) -> Upgrade:
         return await _begin(context, Release(app, "", "", PlatformSpec(name, {})), by, "back")
 
 
-@endpoint("POST", "/v1/apps/{app}/hold", body=HoldBody, status=202)
+@endpoint("POST", "/v1/apps/{app}/hold", role="admin", body=HoldBody, status=202)
 async def hold(context: ApiContext, http: Http) -> Request:
     """Stop or restart all units of a cluster app by setting or releasing its hold."""
     app, body, by = http.path_params["app"], await body_of(http, HoldBody), await caller_of(http)

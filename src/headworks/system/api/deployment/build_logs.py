@@ -34,7 +34,7 @@ class BuildLogShape(msgspec.Struct, frozen=True):
     schema: str = "hw.build-log/1"
 
 
-@endpoint("GET", "/v1/apps/{app}/build-log", query=("release",))
+@endpoint("GET", "/v1/apps/{app}/build-log", role="viewer", query=("release",))
 async def build_log(context: ApiContext, http: Http) -> BuildLogShape:
     """Return the redacted end of a release's build log, by default of the latest build."""
     app, release = http.path_params["app"], http.query_params.get("release", "")

@@ -18,7 +18,7 @@ class RenewedCertificate(msgspec.Struct, frozen=True):
     schema: str = "hw.certificate/1"
 
 
-@endpoint("POST", "/v1/certificates/{name}/renew")
+@endpoint("POST", "/v1/certificates/{name}/renew", role="admin")
 async def renew_certificate(context: ApiContext, http: Http) -> RenewedCertificate:
     """Renew the certificate of a name with `tls: auto`, and wait until it is served."""
     name = http.path_params["name"]

@@ -44,7 +44,7 @@ class Config(msgspec.Struct, frozen=True):
     schema: str = "hw.config/1"
 
 
-@endpoint("GET", "/v1/config", query=("all",))
+@endpoint("GET", "/v1/config", role="admin", query=("all",))
 async def config(context: ApiContext, http: Http) -> Config:
     """Get the applied file configuration; `all=1` includes deployed apps.
 
@@ -58,7 +58,7 @@ async def config(context: ApiContext, http: Http) -> Config:
     )
 
 
-@endpoint("PUT", "/v1/config", body=NewConfig)
+@endpoint("PUT", "/v1/config", role="admin", body=NewConfig)
 async def apply(context: ApiContext, http: Http) -> Config:
     """Apply a file configuration.
 

@@ -55,7 +55,7 @@ class SecretPull(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     generated: list[str] = []
 
 
-@endpoint("GET", "/v1/secrets")
+@endpoint("GET", "/v1/secrets", role="deployer", ssh_only=True)
 async def list_secrets(context: ApiContext, _: Http) -> SecretList:
     """List the secrets of all nodes, without their values."""
     surveyed, errors = await context.distribution.survey(None)
@@ -71,7 +71,7 @@ async def list_secrets(context: ApiContext, _: Http) -> SecretList:
     return SecretList(entries, unreachable)
 
 
-@endpoint("POST", "/v1/secrets", body=SecretPull)
+@endpoint("POST", "/v1/secrets", role="admin", body=SecretPull)
 async def pull_secrets(context: ApiContext, http: Http) -> SecretCopies:
     """Fetch shared secrets from other nodes."""
     body = await body_of(http, SecretPull)
@@ -90,7 +90,7 @@ async def pull_secrets(context: ApiContext, http: Http) -> SecretCopies:
     return SecretCopies(copies)
 
 
-@endpoint("PUT", "/v1/secrets/{name}", body=NewSecret)
+@endpoint("PUT", "/v1/secrets/{name}", role="deployer", ssh_only=True, body=NewSecret)
 async def set_secret(context: ApiContext, http: Http) -> SecretChange:
     """Set a secret on the nodes that need it, and list the instances to restart."""
     body = await body_of(http, NewSecret)
@@ -99,7 +99,7 @@ async def set_secret(context: ApiContext, http: Http) -> SecretChange:
     )
 
 
-@endpoint("DELETE", "/v1/secrets/{name}", query=("local", "force"))
+@endpoint("DELETE", "/v1/secrets/{name}", role="deployer", ssh_only=True, query=("local", "force"))
 async def remove_secret(context: ApiContext, http: Http) -> SecretChange:
     """Remove an unused secret."""
     return await context.distribution.change(
@@ -107,13 +107,13 @@ async def remove_secret(context: ApiContext, http: Http) -> SecretChange:
     )
 
 
-@endpoint("PUT", NODE_SECRET, body=NewSecret, nodes=True)
+@endpoint("PUT", NODE_SECRET, role="admin", body=NewSecret, nodes=True)
 async def set_node_secret(context: ApiContext, http: Http) -> SecretChange:
     """Set a local secret on one node, and list the instances to restart."""
     return await _change_on_node(context, http, (await body_of(http, NewSecret)).value)
 
 
-@endpoint("DELETE", NODE_SECRET, nodes=True)
+@endpoint("DELETE", NODE_SECRET, role="admin", nodes=True)
 async def remove_node_secret(context: ApiContext, http: Http) -> SecretChange:
     """Remove an unused secret from one node."""
     return await _change_on_node(context, http, None)
@@ -139,7 +139,7 @@ async def _change_on_node(context: ApiContext, http: Http, value: str | None) ->
     return SecretChange(name, False, [node], affected=affected)
 
 
-@endpoint("POST", "/v1/nodes/secrets", body=SecretQuery, nodes=True, edges=True)
+@endpoint("POST", "/v1/nodes/secrets", role="admin", body=SecretQuery, nodes=True, edges=True)
 async def secret_copies(context: ApiContext, http: Http) -> SecretCopies:
     """Report the versions and users of this node's secrets to another node."""
     query = await body_of(http, SecretQuery)
@@ -153,7 +153,7 @@ async def secret_copies(context: ApiContext, http: Http) -> SecretCopies:
     return SecretCopies(await context.distribution.own(query.names))
 
 
-@endpoint("POST", "/v1/nodes/secrets/{name}/read", nodes=True, edges=True)
+@endpoint("POST", "/v1/nodes/secrets/{name}/read", role="admin", nodes=True, edges=True)
 async def read_shared_secret(context: ApiContext, http: Http) -> SecretTransfer:
     """Send a shared secret to another node."""
     name = http.path_params["name"]
@@ -165,7 +165,7 @@ async def read_shared_secret(context: ApiContext, http: Http) -> SecretTransfer:
     return SecretTransfer(version, value)
 
 
-@endpoint("POST", "/v1/nodes/secrets/{name}/store", body=SecretTransfer, nodes=True)
+@endpoint("POST", "/v1/nodes/secrets/{name}/store", role="admin", body=SecretTransfer, nodes=True)
 async def store_shared_secret(context: ApiContext, http: Http) -> SecretCopies:
     """Accept a shared secret from another node."""
     name = http.path_params["name"]

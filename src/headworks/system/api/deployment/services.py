@@ -55,7 +55,7 @@ class ServiceList(MergedResponse, frozen=True):
         )
 
 
-@endpoint("GET", "/v1/services", anywhere=True)
+@endpoint("GET", "/v1/services", role="viewer", anywhere=True)
 async def services(context: ApiContext, http: Http) -> ServiceList:
     """List provisioned services with their bindings and last backup."""
     home, snapshot = Path(context.home), await context.snapshot()

@@ -45,7 +45,7 @@ class Prepared(msgspec.Struct, frozen=True):
     schema: str = "hw.prepared/1"
 
 
-@endpoint("GET", "/v1/apps/{app}/sources/{file}", nodes=True, edges=True)
+@endpoint("GET", "/v1/apps/{app}/sources/{file}", role="admin", nodes=True, edges=True)
 async def source(context: ApiContext, http: Http) -> FileResponse:
     """Download a release's source (`1.4.tar.gz`) or deployment metadata (`1.4.json`) to another node."""
     app, file = http.path_params["app"], http.path_params["file"]
@@ -66,7 +66,7 @@ async def _check_grant(context: ApiContext, edge: str, app: str, release: str) -
         raise edge_denied(edge, f"download {app} {release}, which has no units for the node")
 
 
-@endpoint("POST", "/v1/apps/{app}/sources/prepared", body=Release)
+@endpoint("POST", "/v1/apps/{app}/sources/prepared", role="admin", body=Release)
 async def prepared(context: ApiContext, http: Http) -> Prepared:
     """Report that a cluster app's release is prepared on this node."""
     release = await body_of(http, Release, BODY_BYTES_MAX)
@@ -80,7 +80,7 @@ async def prepared(context: ApiContext, http: Http) -> Prepared:
     return Prepared(release.app, release.number)
 
 
-@endpoint("POST", "/v1/apps/{app}/sources/refused", body=RefusedRelease)
+@endpoint("POST", "/v1/apps/{app}/sources/refused", role="admin", body=RefusedRelease)
 async def refused(context: ApiContext, http: Http) -> Prepared:
     """Report that a cluster app's release cannot run on this node."""
     app, body = http.path_params["app"], await body_of(http, RefusedRelease)

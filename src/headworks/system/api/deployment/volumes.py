@@ -69,7 +69,7 @@ class VolumeList(MergedResponse, frozen=True):
         return cls(rows)
 
 
-@endpoint("GET", "/v1/volumes", anywhere=True)
+@endpoint("GET", "/v1/volumes", role="viewer", anywhere=True)
 async def volumes(context: ApiContext, http: Http) -> VolumeList:
     """List volumes with their usage, including orphans."""
     return VolumeList(await asyncio.to_thread(_volumes, Path(context.home), context.controller.state))

@@ -79,13 +79,13 @@ def _shape(grant: Grant) -> Access:
     return Access(grant.name, grant.role, grant.kind, grant.since_at, grant.until_at)
 
 
-@endpoint("GET", "/v1/console")
+@endpoint("GET", "/v1/console", role="viewer")
 async def console(context: ApiContext, http: Http) -> ConsoleState:
     """Get the console's status and address."""
     return _state(context, await asyncio.to_thread(context.console.process.trouble))
 
 
-@endpoint("POST", "/v1/console")
+@endpoint("POST", "/v1/console", role="viewer", ssh_only=True)
 async def start(context: ApiContext, http: Http) -> ConsoleState:
     """Start the console if necessary, and return its status once it is ready."""
     if not await context.console.come_up():
@@ -94,7 +94,7 @@ async def start(context: ApiContext, http: Http) -> ConsoleState:
     return _state(context, "")
 
 
-@endpoint("DELETE", "/v1/console")
+@endpoint("DELETE", "/v1/console", role="admin")
 async def stop(context: ApiContext, http: Http) -> ConsoleState:
     """Stop a console that is not enabled in the configuration."""
     if context.console.configured is not None:
@@ -104,14 +104,14 @@ async def stop(context: ApiContext, http: Http) -> ConsoleState:
     return _state(context, "")
 
 
-@endpoint("GET", "/v1/console/access")
+@endpoint("GET", "/v1/console/access", role="admin")
 async def access(context: ApiContext, http: Http) -> AccessList:
     """List console tokens and open sessions, without secrets."""
     grants = context.console.access.grants.values()
     return AccessList([_shape(grant) for grant in grants if grant.kind != "link"])
 
 
-@endpoint("POST", "/v1/console/access", body=NewAccess)
+@endpoint("POST", "/v1/console/access", role="viewer", ssh_only=True, body=NewAccess)
 async def give_access(context: ApiContext, http: Http) -> GivenAccess:
     """Create a console login link or token."""
     body, by = await body_of(http, NewAccess, BODY_BYTES_MAX), await caller_of(http)
@@ -121,27 +121,27 @@ async def give_access(context: ApiContext, http: Http) -> GivenAccess:
     return GivenAccess(secret, _shape(grant), f"{url}#/login/{secret}" if url and not body.name else url)
 
 
-@endpoint("DELETE", "/v1/console/access/{name}")
+@endpoint("DELETE", "/v1/console/access/{name}", role="admin")
 async def remove_access(context: ApiContext, http: Http) -> AccessList:
     """Revoke a console token and end its sessions."""
     context.console.access.remove(http.path_params["name"])
     return await access(context, http)
 
 
-@endpoint("POST", "/v1/console/sessions", body=Secret)
+@endpoint("POST", "/v1/console/sessions", role="admin", body=Secret)
 async def log_in(context: ApiContext, http: Http) -> GivenAccess:
     """Open a console session with a login link or token."""
     secret, grant = context.console.access.log_in((await body_of(http, Secret, BODY_BYTES_MAX)).secret)
     return GivenAccess(secret, _shape(grant))
 
 
-@endpoint("GET", "/v1/console/sessions/{digest}")
+@endpoint("GET", "/v1/console/sessions/{digest}", role="admin")
 async def session(context: ApiContext, http: Http) -> Access:
     """Look up the owner of a session or token by the SHA-256 `digest` of its secret."""
     return _shape(context.console.access.find(http.path_params["digest"]))
 
 
-@endpoint("DELETE", "/v1/console/sessions/{digest}")
+@endpoint("DELETE", "/v1/console/sessions/{digest}", role="admin")
 async def log_out(context: ApiContext, http: Http) -> AccessList:
     """End a console session."""
     context.console.access.log_out(http.path_params["digest"])

@@ -16,7 +16,7 @@ class Dashboards(msgspec.Struct, frozen=True):
     schema: str = "hw.dashboards/1"
 
 
-@endpoint("GET", "/v1/dashboards")
+@endpoint("GET", "/v1/dashboards", role="viewer")
 async def dashboards(context: ApiContext, http: Http) -> Dashboards:
     """List the configured dashboards."""
     spec = context.controller.state.spec

@@ -82,7 +82,7 @@ def _check_token(context: ApiContext, id: str, token: str) -> None:
         )
 
 
-@endpoint("GET", "/v1/sessions", query=("all",))
+@endpoint("GET", "/v1/sessions", role="admin", query=("all",))
 async def sessions(context: ApiContext, http: Http) -> Sessions:
     """List interactive sessions; `all=1` includes closed ones."""
     directory = Path(context.home) / Layout.SESSIONS_FOLDER
@@ -105,7 +105,7 @@ def _listed(directory: Path, include_ended: bool) -> list[SessionShape]:
     return sorted(shapes, key=lambda shape: shape.since_at)
 
 
-@endpoint("POST", "/v1/sessions", body=NewSession)
+@endpoint("POST", "/v1/sessions", role="admin", body=NewSession)
 async def open_session(context: ApiContext, http: Http) -> Opened:
     """Open a session for a terminal.
 
@@ -132,7 +132,7 @@ async def open_session(context: ApiContext, http: Http) -> Opened:
     return Opened(id, token, str(directory / "sock"))
 
 
-@endpoint("GET", "/v1/sessions/{id}/data")
+@endpoint("GET", "/v1/sessions/{id}/data", role="admin")
 async def own_data(context: ApiContext, http: Http) -> OwnData:
     """Get a session's private data. Requires the session's token."""
     id = http.path_params["id"]

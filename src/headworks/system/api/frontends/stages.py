@@ -23,7 +23,7 @@ class StageDetail(NodeResponse, frozen=True):
     schema: str = "hw.stage/1"
 
 
-@endpoint("GET", "/v1/stages/{name:path}", anywhere=True)
+@endpoint("GET", "/v1/stages/{name:path}", role="viewer", anywhere=True)
 async def stage_detail(context: ApiContext, http: Http) -> StageDetail:
     """Get the source, targets and record counts of a stage."""
     state = context.controller.state

@@ -42,7 +42,7 @@ class Thresholds(MergedResponse, frozen=True):
         return cls([rule for response in relevant for rule in response.rules], own_topics)
 
 
-@endpoint("GET", "/v1/thresholds", anywhere=True)
+@endpoint("GET", "/v1/thresholds", role="viewer", anywhere=True)
 async def thresholds(context: ApiContext, http: Http) -> Thresholds:
     """List the fields and thresholds of the alert rules."""
     spec, targets = context.controller.state.spec, context.unit_data.stage_targets()

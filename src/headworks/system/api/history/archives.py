@@ -42,13 +42,13 @@ class Archives(msgspec.Struct, frozen=True):
     schema: str = "hw.archives/1"
 
 
-@endpoint("GET", "/v1/archives")
+@endpoint("GET", "/v1/archives", role="admin")
 async def archives(context: ApiContext, http: Http) -> Archives:
     """List history archives."""
     return Archives(await asyncio.to_thread(_names, _directory(context)))
 
 
-@endpoint("POST", "/v1/archives", body=Archive)
+@endpoint("POST", "/v1/archives", role="admin", body=Archive)
 async def archive(context: ApiContext, http: Http) -> Archives:
     """Archive the history and finished requests, or restore an archive."""
     body, by = await body_of(http, Archive, 1000), await caller_of(http)

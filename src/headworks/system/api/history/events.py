@@ -70,7 +70,14 @@ class Events(MergedResponse, frozen=True):
         )
 
 
-@endpoint("GET", "/v1/events", query=("about*", "kind*"), numbers=("after", "limit", "since", "wait"), anywhere=True)
+@endpoint(
+    "GET",
+    "/v1/events",
+    role="viewer",
+    query=("about*", "kind*"),
+    numbers=("after", "limit", "since", "wait"),
+    anywhere=True,
+)
 async def events(context: ApiContext, http: Http) -> Events:
     """List events.
 

@@ -58,6 +58,7 @@ class LogLines(MergedResponse, frozen=True):
 @endpoint(
     "GET",
     "/v1/logs",
+    role="viewer",
     query=("name*", "grep", "stream", "run", "previous", "redacted"),
     numbers=("tail", "since", "until"),
     anywhere=True,
@@ -89,6 +90,7 @@ async def logs(context: ApiContext, http: Http) -> LogLines:
 @endpoint(
     "GET",
     "/v1/logs/{name:path}",
+    role="viewer",
     query=("find", "stream", "level", "redacted"),
     numbers=("before", "after", "since", "limit"),
     anywhere=True,

@@ -31,7 +31,7 @@ BODY_BYTES_MAX = 1 << 20
 _readers = set[int]()
 
 
-@endpoint("POST", "/v1/nodes/output", body=WantedOutput, nodes=True)
+@endpoint("POST", "/v1/nodes/output", role="admin", body=WantedOutput, nodes=True)
 async def output(context: ApiContext, http: Http) -> StreamingResponse:
     """Stream this node's logs as MessagePack, for `hw logs` on another node."""
     body = await body_of(http, WantedOutput, BODY_BYTES_MAX)

@@ -18,6 +18,7 @@ from headworks.system.api.request_body import number
 @endpoint(
     "GET",
     "/v1/search",
+    role="viewer",
     query=("find", "stream", "level", "filter", "cursor", "redacted"),
     numbers=("limit",),
     anywhere=True,

@@ -15,7 +15,7 @@ from headworks.system.api.monitoring.alerts import (
 from headworks.system.api.request_body import body_of, calling_node
 
 
-@endpoint("POST", "/v1/acknowledgements", body=Acknowledgements, nodes=True)
+@endpoint("POST", "/v1/acknowledgements", role="responder", body=Acknowledgements, nodes=True)
 async def acknowledge_many(context: ApiContext, http: Http) -> Acknowledged:
     """Acknowledge several alerts by their IDs."""
     body = await body_of(http, Acknowledgements)

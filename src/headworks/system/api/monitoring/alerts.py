@@ -85,7 +85,7 @@ class Acknowledged(msgspec.Struct, frozen=True):
     schema: str = "hw.acknowledgements/1"
 
 
-@endpoint("GET", "/v1/alerts", query=("all", "about"), numbers=("limit",), nodes=True)
+@endpoint("GET", "/v1/alerts", role="viewer", query=("all", "about"), numbers=("limit",), nodes=True)
 async def alerts(context: ApiContext, http: Http) -> Alerts:
     """List open alerts.
 
@@ -117,7 +117,7 @@ async def _with_other_nodes(context: ApiContext, own: list[AlertShape]) -> Alert
     return Alerts(merged, count_alerts(merged), unreachable_nodes(context, responses.missing))
 
 
-@endpoint("POST", "/v1/alerts/{about:path}", body=Acknowledgement)
+@endpoint("POST", "/v1/alerts/{about:path}", role="responder", body=Acknowledgement)
 async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
     """Acknowledge an alert, which stops its reminders."""
     body = await body_of(http, Acknowledgement)
@@ -135,7 +135,7 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
     return acknowledged.alerts[0]
 
 
-@endpoint("POST", replication.PATH, body=AlertExchange, nodes=True)
+@endpoint("POST", replication.PATH, role="admin", body=AlertExchange, nodes=True)
 async def exchange_alerts(context: ApiContext, http: Http) -> AlertExchange:
     """Exchange silences, retirements and acknowledgements between nodes."""
     response = await context.alerts.replication.respond(await body_of(http, AlertExchange), calling_node(http) or "-")

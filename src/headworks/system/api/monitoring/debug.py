@@ -10,7 +10,7 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.loop.tasks import busy_workers
 
 
-@endpoint("GET", "/v1/debug/state")
+@endpoint("GET", "/v1/debug/state", role="admin")
 async def statistics(context: ApiContext, http: Http) -> dict[str, Any]:
     """Get statistics of the system process."""
     state, output = context.controller.state, context.log_subscriptions.output.statistics().values()

@@ -75,7 +75,7 @@ class Mark(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     keep: bool = True
 
 
-@endpoint("GET", "/v1/disk")
+@endpoint("GET", "/v1/disk", role="admin")
 async def disk(context: ApiContext, http: Http) -> Disk:
     """Get the platform's disk usage."""
     cleaner, state, home = context.disk, context.controller.state, Path(context.home)
@@ -110,7 +110,7 @@ def _protected_items(home: Path, state: State) -> Iterator[KeptItem]:
         yield KeptItem("archive", path.parent.name)
 
 
-@endpoint("POST", "/v1/disk/kept", body=Mark)
+@endpoint("POST", "/v1/disk/kept", role="admin", body=Mark)
 async def mark(context: ApiContext, http: Http) -> KeptItem:
     """Protect a release, run or archive from cleanup, or remove the protection."""
     body = await body_of(http, Mark)

@@ -19,13 +19,13 @@ from headworks.system.health.units import UNITS, units
 PARTS_MAX = 10_000
 
 
-@endpoint("GET", "/livez", nodes=True, edges=True)
+@endpoint("GET", "/livez", role="admin", nodes=True, edges=True)
 async def alive(context: ApiContext, http: Http) -> PlainTextResponse:
     """Liveness check: the system process responds."""
     return PlainTextResponse("alive\n")
 
 
-@endpoint("GET", "/readyz")
+@endpoint("GET", "/readyz", role="admin")
 async def ready(context: ApiContext, http: Http) -> PlainTextResponse:
     """Readiness check: the boot process responds and the store is writable."""
     problem = context.state_store.trouble or (
@@ -34,7 +34,7 @@ async def ready(context: ApiContext, http: Http) -> PlainTextResponse:
     return PlainTextResponse(problem or "ready\n", 503 if problem else 200)
 
 
-@endpoint("GET", "/v1/health", query=("part", "all"), numbers=("at",), anywhere=True)
+@endpoint("GET", "/v1/health", role="viewer", query=("part", "all"), numbers=("at",), anywhere=True)
 async def health(context: ApiContext, http: Http) -> HealthReport:
     """Measure the health of the platform and its machine.
 

@@ -48,7 +48,7 @@ class AlertHistory(msgspec.Struct):
     schema: str = "hw.alerts.history/1"
 
 
-@endpoint("GET", PATH, query=("pattern", "redacted"), numbers=("since", "limit"), nodes=True)
+@endpoint("GET", PATH, role="viewer", query=("pattern", "redacted"), numbers=("since", "limit"), nodes=True)
 async def alert_history(context: ApiContext, http: Http) -> AlertHistory:
     """List the past alerts of all nodes, and rank the most frequent ones."""
     since = number(http, "since", max(0.0, context.clock.now().wall - PERIOD_S), inf)

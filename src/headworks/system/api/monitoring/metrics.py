@@ -79,8 +79,8 @@ def reference() -> str:
     return f"| metric | type | description |\n|---|---|---|\n{rows}"
 
 
-@endpoint("GET", "/metrics")
-@endpoint("GET", "/v1/metrics")
+@endpoint("GET", "/metrics", role="admin")
+@endpoint("GET", "/v1/metrics", role="admin")
 async def metrics(context: ApiContext, http: Http) -> PlainTextResponse:
     """Get metrics in the Prometheus text format."""
     totals = {

@@ -27,7 +27,7 @@ class NotificationTest(msgspec.Struct, frozen=True):
     schema: str = "hw.notifications.test/1"
 
 
-@endpoint("POST", "/v1/notifications/test")
+@endpoint("POST", "/v1/notifications/test", role="admin")
 async def send_test(context: ApiContext, http: Http) -> NotificationTest:
     """Send a test alert to every destination of `alerts.to`."""
     if not (errors := await context.notifier.test()):
@@ -41,13 +41,13 @@ async def send_test(context: ApiContext, http: Http) -> NotificationTest:
     )
 
 
-@endpoint("GET", "/v1/notifications/{destination}", nodes=True)
+@endpoint("GET", "/v1/notifications/{destination}", role="admin", nodes=True)
 async def outbox(context: ApiContext, http: Http) -> PeerOutbox:
     """Get the cluster-wide alerts that this server has delivered to a destination."""
     return context.notifier.describe(http.path_params["destination"])
 
 
-@endpoint("POST", "/v1/nodes/notifications", body=DestinationExchange, nodes=True)
+@endpoint("POST", "/v1/nodes/notifications", role="admin", body=DestinationExchange, nodes=True)
 async def exchange_destinations(context: ApiContext, http: Http) -> DestinationExchange:
     """Exchange the alert destinations between servers."""
     return await context.notifier.cluster.respond(await body_of(http, DestinationExchange))

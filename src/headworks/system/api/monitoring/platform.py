@@ -143,7 +143,7 @@ class Platform(MergedResponse, frozen=True):
         )
 
 
-@endpoint("GET", "/v1/platform", anywhere=True)
+@endpoint("GET", "/v1/platform", role="viewer", anywhere=True)
 async def platform(context: ApiContext, http: Http) -> Platform:
     """Get a summary of the platform's status."""
     context.version.keep_launcher()  # each `hw up` requests this after writing boot's settings

@@ -124,7 +124,7 @@ class Problems(MergedResponse, frozen=True):
         )
 
 
-@endpoint("GET", "/v1/problems", anywhere=True)
+@endpoint("GET", "/v1/problems", role="viewer", anywhere=True)
 async def problems(context: ApiContext, http: Http) -> Problems:
     """List problems by root cause, with the instances that each one blocks."""
     snapshot, conditions = await context.survey.inspect()

@@ -40,7 +40,7 @@ class RetiredDevice(msgspec.Struct, frozen=True):
     schema: str = "hw.retirement/1"
 
 
-@endpoint("POST", "/v1/retirements", body=NewRetirement)
+@endpoint("POST", "/v1/retirements", role="operator", body=NewRetirement)
 async def retire(context: ApiContext, http: Http) -> RetiredDevice:
     """Remove a device from all rules and from the live values."""
     body = await body_of(http, NewRetirement)

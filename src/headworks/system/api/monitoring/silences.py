@@ -63,7 +63,7 @@ class StoredSilence(msgspec.Struct, frozen=True):
     schema: str = "hw.silence/1"
 
 
-@endpoint("GET", "/v1/silences")
+@endpoint("GET", "/v1/silences", role="viewer")
 async def silences(context: ApiContext, http: Http) -> Silences:
     """List active and planned silences."""
     now = context.clock.now().wall
@@ -71,7 +71,7 @@ async def silences(context: ApiContext, http: Http) -> Silences:
     return Silences([silence_shape(item, now) for item in stored if item.state_at(now) != "expired"])
 
 
-@endpoint("POST", "/v1/silences", body=NewSilence)
+@endpoint("POST", "/v1/silences", role="responder", body=NewSilence)
 async def add_silence(context: ApiContext, http: Http) -> StoredSilence:
     """Suppress the notifications of matching alerts for a limited time."""
     body, now = await body_of(http, NewSilence), context.clock.now().wall
@@ -104,7 +104,7 @@ def _pattern_warning(context: ApiContext, silence: Silence) -> str:
     return f"the pattern currently matches no open alert{hint}"
 
 
-@endpoint("POST", "/v1/silences/{id}", body=SilenceEnd)
+@endpoint("POST", "/v1/silences/{id}", role="responder", body=SilenceEnd)
 async def end_silence(context: ApiContext, http: Http) -> StoredSilence:
     """End or cancel a silence."""
     by, _ = await author_and_note(http, (await body_of(http, SilenceEnd)).by, "")

@@ -22,7 +22,7 @@ class DeadLetterBacklog(msgspec.Struct, frozen=True):
     schema: str = "hw.dead-letters/1"
 
 
-@endpoint("GET", "/v1/dead-letters/{topic}")
+@endpoint("GET", "/v1/dead-letters/{topic}", role="viewer")
 async def dead_letter_backlog(context: ApiContext, http: Http) -> DeadLetterBacklog:
     """Count the dead letters of a topic that were not redriven."""
     return await with_client(context, lambda client: _backlog(client, http.path_params["topic"]))

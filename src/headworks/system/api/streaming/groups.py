@@ -80,7 +80,7 @@ class GroupPage(msgspec.Struct, frozen=True):
     schema: str = "hw.group.page/1"
 
 
-@endpoint("GET", "/v1/groups", query=("filter", "sort"), numbers=("offset", "limit"))
+@endpoint("GET", "/v1/groups", role="viewer", query=("filter", "sort"), numbers=("offset", "limit"))
 async def listed(context: ApiContext, http: Http) -> GroupPage:
     """List consumer groups and their lag, with pagination.
 
@@ -109,7 +109,7 @@ def page_of_groups(client: KafkaClient, filter_text: str, part: slice, *, by_lag
     return GroupPage(rows, len(names))
 
 
-@endpoint("GET", "/v1/groups/{group:path}/offsets", query=("topic", "from"), numbers=("since", "offset"))
+@endpoint("GET", "/v1/groups/{group:path}/offsets", role="viewer", query=("topic", "from"), numbers=("since", "offset"))
 async def preview(context: ApiContext, http: Http) -> GroupMove:
     """Preview an offset reset in `topic`: to `from=start`, `from=end`, the time `since`, or an `offset`.
 
@@ -136,7 +136,7 @@ async def preview(context: ApiContext, http: Http) -> GroupMove:
     return await with_client(context, move_offsets)
 
 
-@endpoint("POST", "/v1/groups/{group:path}/offsets", body=NewOffsets)
+@endpoint("POST", "/v1/groups/{group:path}/offsets", role="operator", body=NewOffsets)
 async def move(context: ApiContext, http: Http) -> GroupMove:
     """Reset the offsets of a consumer group, which must have no active members."""
     group, body = http.path_params["group"], await body_of(http, NewOffsets)

@@ -129,7 +129,7 @@ class GroupTopics:
 _group_topics = GroupTopics()
 
 
-@endpoint("GET", "/v1/records", query=("filter", "all", "sort"))
+@endpoint("GET", "/v1/records", role="viewer", query=("filter", "all", "sort"))
 async def uses(context: ApiContext, http: Http) -> TopicUses:
     """List topics with their size, write rate and consumer lag.
 
@@ -168,6 +168,7 @@ async def uses(context: ApiContext, http: Http) -> TopicUses:
 @endpoint(
     "GET",
     "/v1/records/{topic}",
+    role="viewer",
     query=("key", "where", "cursor", "from", "redacted"),
     numbers=("limit", "partition", "since", "until"),
 )
@@ -191,7 +192,7 @@ async def records(context: ApiContext, http: Http) -> RecordPage:
     return await with_client(context, read_topic)
 
 
-@endpoint("GET", "/v1/records/{topic}/{partition:int}/{offset:int}", query=("redacted",))
+@endpoint("GET", "/v1/records/{topic}/{partition:int}/{offset:int}", role="viewer", query=("redacted",))
 async def value(context: ApiContext, http: Http) -> Response:
     """Download a record's raw value; `redacted=1` masks secrets."""
     redactor = await redactor_for(context, http)

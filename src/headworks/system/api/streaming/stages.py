@@ -51,7 +51,7 @@ class Stages(msgspec.Struct, frozen=True):
     schema: str = "hw.stages/1"
 
 
-@endpoint("GET", "/v1/stages")
+@endpoint("GET", "/v1/stages", role="viewer", ssh_only=True)
 async def stages(context: ApiContext, http: Http) -> Stages:
     """List the targets of running stages, with their errors and lag."""
     return Stages(context.unit_data.stage_targets())
@@ -83,7 +83,7 @@ async def report_incident(context: ApiContext, http: Http) -> Done:
     return Done()
 
 
-@endpoint("DELETE", "/v1/stages/incidents", query=("stage",))
+@endpoint("DELETE", "/v1/stages/incidents", role="admin", query=("stage",))
 async def acknowledge_incidents(context: ApiContext, http: Http) -> AcknowledgedIncidents:
     """Acknowledge the incidents of a stage, another unit or a topic on this node."""
     name = http.query_params.get("stage", "")

@@ -47,7 +47,7 @@ class Topics(msgspec.Struct, frozen=True):
     schema: str = "hw.topics/1"
 
 
-@endpoint("GET", "/v1/topics")
+@endpoint("GET", "/v1/topics", role="viewer")
 async def topics(context: ApiContext, http: Http) -> Topics:
     """Get the broker's location and the declared topics."""
     broker, declared = context.broker, context.topics
@@ -73,7 +73,7 @@ async def own_topics(context: ApiContext, http: Http) -> Topics:
     return msgspec.structs.replace(response, topics={**response.topics, **own_topics}, other=other)
 
 
-@endpoint("POST", "/v1/topics")
+@endpoint("POST", "/v1/topics", role="admin")
 async def start(context: ApiContext, http: Http) -> Topics:
     """Start the broker if necessary, and return its location and the declared topics once it is ready."""
     if not await context.broker.come_up():
@@ -107,7 +107,7 @@ class NodeTopicsBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     yes: bool = False
 
 
-@endpoint("GET", "/v1/nodes/topics")
+@endpoint("GET", "/v1/nodes/topics", role="admin")
 async def storing_node(context: ApiContext, http: Http) -> NodeTopicsShape:
     """Show which node stores the cluster's topics, and which topics this node uses."""
     shared = _cluster_topics(context)
@@ -125,7 +125,7 @@ async def storing_node(context: ApiContext, http: Http) -> NodeTopicsShape:
     )
 
 
-@endpoint("PUT", "/v1/nodes/topics", body=NodeTopicsBody)
+@endpoint("PUT", "/v1/nodes/topics", role="admin", body=NodeTopicsBody)
 async def choose(context: ApiContext, http: Http) -> NodeTopicsShape:
     """Choose whether this node keeps local topics, uses the cluster's topics, or stores them."""
     shared, body = _cluster_topics(context), await body_of(http, NodeTopicsBody, BODY_BYTES_MAX)

@@ -38,7 +38,7 @@ class ExecSettings(msgspec.Struct, frozen=True):
     schema: str = "hw.exec/1"
 
 
-@endpoint("POST", "/v1/exec", body=ExecTarget)
+@endpoint("POST", "/v1/exec", role="admin", body=ExecTarget)
 async def exec_settings(context: ApiContext, http: Http) -> ExecSettings:
     """Get the environment, including secrets, and the user and working directory of a unit."""
     instance = await _local_instance(context, (await body_of(http, ExecTarget)).name)

@@ -75,7 +75,7 @@ class Graph(msgspec.Struct, frozen=True):
     schema: str = "hw.graph.nodes/1"
 
 
-@endpoint("GET", "/v1/graph", query=("around", "external"), numbers=("steps",))
+@endpoint("GET", "/v1/graph", role="viewer", query=("around", "external"), numbers=("steps",))
 async def graph(context: ApiContext, http: Http) -> Graph:
     """Get the graph of units and topics.
 

@@ -35,7 +35,14 @@ class Next(MergedResponse, frozen=True):
         return cls(sorted(merged, key=attrgetter("at"))[: COUNT if count is None else count])
 
 
-@endpoint("GET", "/v1/next", query=("name*", "suppressed", "each"), numbers=("count", "since", "until"), anywhere=True)
+@endpoint(
+    "GET",
+    "/v1/next",
+    role="viewer",
+    query=("name*", "suppressed", "each"),
+    numbers=("count", "since", "until"),
+    anywhere=True,
+)
 async def firings(context: ApiContext, http: Http) -> Next:
     """List scheduled times from `since` to `until` inclusive; `suppressed=1` includes suppressed ones.
 

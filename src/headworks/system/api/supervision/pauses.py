@@ -47,7 +47,7 @@ class Pauses(MergedResponse, frozen=True):
         return cls(merged, sum(response.scheduled for response in answers.values()))
 
 
-@endpoint("GET", "/v1/pauses", anywhere=True)
+@endpoint("GET", "/v1/pauses", role="viewer", anywhere=True)
 async def pauses(context: ApiContext, http: Http) -> Pauses:
     """List paused units, with the user and reason of each pause."""
     state = context.controller.state

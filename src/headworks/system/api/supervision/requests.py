@@ -120,7 +120,7 @@ class SessionRequest(msgspec.Struct, frozen=True):
     targets: list[str] = []
 
 
-@endpoint("GET", "/v1/requests", query=("open", "all", "sessions"), anywhere=True)
+@endpoint("GET", "/v1/requests", role="viewer", query=("open", "all", "sessions"), anywhere=True)
 async def requests(context: ApiContext, http: Http) -> Requests:
     """List requests; `all=1` includes old ones, and `sessions=1` includes requests to sessions.
 
@@ -184,7 +184,7 @@ def _find(home: Path, id: str) -> Any:
     return None
 
 
-@endpoint("GET", "/v1/requests/{id}", numbers=("wait",), anywhere=True)
+@endpoint("GET", "/v1/requests/{id}", role="viewer", numbers=("wait",), anywhere=True)
 async def request(context: ApiContext, http: Http) -> Requests:
     """Get a request; `wait` blocks until it finishes."""
     name = http.path_params["id"]
@@ -202,7 +202,7 @@ async def request(context: ApiContext, http: Http) -> Requests:
     return Requests([context.controller.state.requests.get(name, current)])
 
 
-@endpoint("GET", "/v1/requests/{id}/targets", anywhere=True)
+@endpoint("GET", "/v1/requests/{id}/targets", role="viewer", anywhere=True)
 async def target_results(context: ApiContext, http: Http) -> TargetResults:
     """Get the current result for each target of a recent request."""
     name, state = http.path_params["id"], context.controller.state
@@ -223,7 +223,9 @@ def _is_finished(state: State, name: str) -> bool:
     return name not in state.requests or state.requests[name].status != "open"
 
 
-@endpoint("POST", "/v1/requests", query=("check",), body=NewRequest, status=202, anywhere=True)
+@endpoint(
+    "POST", "/v1/requests", role=("operator", "deployer"), query=("check",), body=NewRequest, status=202, anywhere=True
+)
 async def ask(context: ApiContext, http: Http) -> Request:
     """Submit a request; `check=1` only validates it."""
     body = await body_of(http, NewRequest)

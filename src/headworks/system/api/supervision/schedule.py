@@ -89,7 +89,7 @@ class Schedule(MergedResponse, frozen=True):
         return cls(parts[0].since, parts[0].until, units, count, known_since)
 
 
-@endpoint("GET", "/v1/schedule", query=("filter",), numbers=("since", "until"), anywhere=True)
+@endpoint("GET", "/v1/schedule", role="viewer", query=("filter",), numbers=("since", "until"), anywhere=True)
 async def schedule(context: ApiContext, http: Http) -> Schedule:
     """List the past, skipped and upcoming runs of each unit that has a trigger.
 

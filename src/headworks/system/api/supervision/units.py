@@ -140,6 +140,7 @@ class UnitDetail(MergedResponse, frozen=True):
 @endpoint(
     "GET",
     "/v1/units",
+    role="viewer",
     query=("name*", "label*", "app", "filter", "show", "sort", "names", "brief", "redacted"),
     numbers=("offset", "limit"),
     anywhere=True,
@@ -179,7 +180,7 @@ async def units(context: ApiContext, http: Http) -> Units:
     )
 
 
-@endpoint("GET", "/v1/units/{name:path}", query=("brief",), anywhere=True)
+@endpoint("GET", "/v1/units/{name:path}", role="viewer", query=("brief",), anywhere=True)
 async def unit(context: ApiContext, http: Http) -> UnitDetail:
     """Get a unit and its runs. `stderr` holds its latest stderr lines within the last 2 MiB of output.
 

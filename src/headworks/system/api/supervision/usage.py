@@ -33,7 +33,7 @@ class UsageHistory(NodeResponse, frozen=True):
     schema: str = "hw.usage/1"
 
 
-@endpoint("GET", "/v1/usage/{name:path}", anywhere=True)
+@endpoint("GET", "/v1/usage/{name:path}", role="viewer", anywhere=True)
 async def usage(context: ApiContext, http: Http) -> UsageHistory:
     """Get an instance's recent CPU and memory usage, and its limits."""
     snapshot = await context.snapshot(usage=True, of=[http.path_params["name"]])

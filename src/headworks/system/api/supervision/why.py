@@ -58,7 +58,7 @@ class Why(NodeResponse, frozen=True):
     schema: str = "hw.why/1"
 
 
-@endpoint("GET", "/v1/why/{name:path}", query=("brief",), anywhere=True)
+@endpoint("GET", "/v1/why/{name:path}", role="viewer", query=("brief",), anywhere=True)
 async def why(context: ApiContext, http: Http) -> Why:
     """Explain a unit's state.
 
