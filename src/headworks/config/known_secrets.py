@@ -26,7 +26,7 @@ from headworks.errors import Error
 from headworks.foundation.file_timeouts import map_with_timeout
 from headworks.foundation.redact import Redactor
 from headworks.home import Layout
-from headworks.model.specs import UnitSpec
+from headworks.model.specs import PlatformSpec, UnitSpec
 
 CACHE_TTL_S = 10.0  # how long a secret that no run has received yet may go unnoticed
 
@@ -75,6 +75,13 @@ def load_redactor(home: Path, units: Iterable[UnitSpec] = (), *, all_variables: 
     """
     configured = _configured_secrets(str(home), list(units), all_variables=all_variables)
     return Redactor([*_secret_files(home), *configured, *secret_history(str(home)).values()])
+
+
+def redactor_for_plan(home: Path, old: PlatformSpec | None, new: PlatformSpec) -> Redactor:
+    """Build a redactor for the secrets of a home and those written in two configurations."""
+    units = [*(old.units.values() if old else ()), *new.units.values()]
+    literals = (value for unit in units for value in _literal_secrets(unit) if "${" not in value)
+    return Redactor([*_secret_files(home), *literals, *secret_history(str(home)).values()])
 
 
 def _secret_files(home: Path) -> Iterator[str]:

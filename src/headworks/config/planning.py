@@ -29,6 +29,7 @@ from headworks.config.reading.value_parsers import size_text
 from headworks.connectors.device_lists import unpack
 from headworks.connectors.table import shown_address
 from headworks.foundation.durations import duration_text
+from headworks.foundation.redact import Redactor
 from headworks.home import Layout
 from headworks.model.bindings import ACCOUNTS
 from headworks.model.containers import Container
@@ -129,7 +130,7 @@ class Plan(msgspec.Struct, frozen=True):
         return {change.unit for change in self.changes if change.step in ("restart", "recreate", "create")}
 
 
-def plan(old: PlatformSpec | None, new: PlatformSpec) -> Plan:
+def plan(old: PlatformSpec | None, new: PlatformSpec, redactor: Redactor | None = None) -> Plan:
     """Compare the applied configuration with a new one."""
     current = with_current_defaults(old, new) if old is not None else None
     before = current.units if current is not None else {}

@@ -12,9 +12,10 @@ from urllib.parse import quote
 import pytest
 
 from headworks.cli.commands.status import _unmet
-from headworks.cli.commands.up import WaitForFailing, instance_summary, verdict
+from headworks.cli.commands.up import instance_summary
 from headworks.cli.context import CliContext, format_response
 from headworks.cli.progress import Progress, pending
+from headworks.cli.readiness import WaitForFailing, verdict
 from headworks.cli.text import Display
 from headworks.cli.topics.tables import list_view
 from headworks.errors import Refused

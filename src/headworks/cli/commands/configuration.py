@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from headworks.cli.context import CliContext, print_lines, terminal_width
-from headworks.cli.options import move_option, output_options
+from headworks.cli.options import move_option, output_options, timeout
 from headworks.cli.plan_output import plan_lines, plan_response
+from headworks.cli.readiness import wait_until_ready
 from headworks.cli.replicated_services import (
     await_conversions,
     await_replicas,
@@ -26,6 +27,7 @@ from headworks.cli.replicated_services import (
 )
 from headworks.cli.text import Display, columns, wrap_line
 from headworks.client import Answer, Client, find_home
+from headworks.client.change_origin import note_revision
 from headworks.client.responses import Config
 from headworks.config.reading.applied_from import as_typed
 from headworks.config.reading.locate import file_of
@@ -163,13 +165,21 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     metavar="TOKEN",
     help="Apply only if the plan still matches this token from `hw plan`; otherwise exit with status 7.",
 )
+@click.option("--wait", is_flag=True, help="Wait until all services are ready and all on-start tasks have finished.")
+@timeout
 @output_options
 @click.pass_obj
-def apply(cli: CliContext, path: str | None, more: tuple[str, ...], token: str | None) -> None:
+def apply(cli: CliContext, /, path: str | None, more: tuple[str, ...], token: str | None, **options: Any) -> None:
     """Apply a configuration or a saved plan.
 
     The configuration is applied atomically. The platform must be running; start it with `hw up`.
+
+    With --wait, exits with status 1 if a unit fails, and 124 on timeout. The configuration stays applied; undo it with
+    `hw rollback`.
     """
+    if options["timeout_s"] is not None and not options["wait"]:
+        raise click.UsageError("`--timeout` requires `--wait`")
+    note_revision(os.path.dirname(file_of(layers(path, more)[0])))
     loaded = read(cli, path, more, applying=True)
     client = cli.client()
     planned = _compute_plan(cli, loaded)
@@ -195,6 +205,8 @@ def apply(cli: CliContext, path: str | None, more: tuple[str, ...], token: str |
         lambda _: [planned.token],
     )
     warn_of_outdated(cli.message, client, planned.restarted)
+    if options["wait"]:
+        wait_until_ready(cli, client, options["timeout_s"])
 
 
 def prepare_home(cli: CliContext, loaded: Loaded) -> None:
@@ -209,6 +221,7 @@ def prepare_home(cli: CliContext, loaded: Loaded) -> None:
 
 def _compute_plan(cli: CliContext, loaded: Loaded) -> Plan:
     from headworks.config import plan as compare
+    from headworks.config.known_secrets import redactor_for_plan
     from headworks.system.requests.renamed_stages import check_renamed
 
     find_home.check_platform(cli.home, loaded.spec.name, move=cli.move)
@@ -220,7 +233,7 @@ def _compute_plan(cli: CliContext, loaded: Loaded) -> Plan:
         old = spec_in(config)
     check_renamed(old.units if old else {}, loaded.spec.units)
     warn_of_abandoned_data(cli, old, loaded.spec)
-    return with_replica_token(compare(old, loaded.spec), loaded)
+    return with_replica_token(compare(old, loaded.spec, redactor_for_plan(cli.home, old, loaded.spec)), loaded)
 
 
 def warn_of_abandoned_data(cli: CliContext, old: PlatformSpec | None, new: PlatformSpec) -> None:

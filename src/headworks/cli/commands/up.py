@@ -13,7 +13,6 @@ import os
 import shlex
 import sys
 import time
-from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -24,7 +23,6 @@ from headworks.cli.commands.configuration import (
     files,
     layers,
     move_apps,
-    plan_lines,
     prepare_home,
     print_note,
     print_warnings,
@@ -34,19 +32,19 @@ from headworks.cli.commands.configuration import (
 )
 from headworks.cli.context import CliContext
 from headworks.cli.options import move_option, output_options, timeout
-from headworks.cli.progress import Progress, poll_delay_s, print_last_output, print_pending
+from headworks.cli.plan_output import plan_lines
+from headworks.cli.readiness import POLL_INTERVAL_S, wait_until_ready
 from headworks.cli.replicated_services import await_replicas, replica_lines, submit_replicas
-from headworks.client import Client, find_home, name_of
-from headworks.client.responses import Platform, Units, UnitShape
-from headworks.client.waiting import check_writable, retry_unavailable
+from headworks.client import Client, find_home
+from headworks.client.change_origin import note_revision
+from headworks.client.responses import Platform, Units
+from headworks.config.reading.locate import file_of
 from headworks.errors import NotFound, Refused
-from headworks.exit_codes import Exit
 from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
-from headworks.names import short, short_names
+from headworks.names import short
 from headworks.operations.applied_files import note_files
 from headworks.operations.drift import older_system, other_version, warn_of_edits, warn_of_outdated
-from headworks.operations.listener import state_phrase
 from headworks.operations.platform_start import (
     EarlyBoot,
     rollback_on_failure,
@@ -60,13 +58,7 @@ if TYPE_CHECKING:
     from headworks.config import Loaded, Plan
 
 STOPPED_MAX = 5  # stopped units listed by name
-FAILED_STATES = frozenset({"failed", "retrying", "skipped"})  # states that `--wait` treats as failures
-IDLE_STATES = frozenset({"inactive", "done"})
-POLL_INTERVAL_S = 0.1
-FAILURES_MANY, FAILING_S = 3, 30.0  # give up on a service after this many consecutive failures over this long
-TOPICS_TIMEOUT_S = 30.0  # how long `hw up --wait` waits for declared topics
 CLUSTER_TIMEOUT_S = 3.0  # how long `hw up -d` waits to learn whether a Kafka cluster is reachable
-STOPPED_GRACE_S = 5.0  # an update stopped for this long counts as failed; until then, a retry may succeed
 
 
 @click.command()
@@ -253,6 +245,7 @@ def _file_of_named(name: str) -> Path | None:
 def _load(cli: CliContext, paths: list[str]) -> tuple[Loaded, EarlyBoot | None]:
     """Load and validate the files, which also select the default home. A new home starts up concurrently."""
     is_given = bool(cli.home_given or os.environ.get("HEADWORKS_HOME"))
+    note_revision(os.path.dirname(file_of(paths[0])))
     choose_home(cli, paths, move=cli.move)
     early = EarlyBoot.begin(cli.home)
     try:
@@ -283,6 +276,7 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
     import msgspec
 
     from headworks.config import plan
+    from headworks.config.known_secrets import redactor_for_plan
 
     print_warnings(cli, loaded)
     response = client.config()
@@ -293,7 +287,7 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
         return plan(old, old or loaded.spec)
     refuse_deployed(loaded, response)
     warn_of_abandoned_data(cli, old, loaded.spec)
-    planned = plan(old, loaded.spec)
+    planned = plan(old, loaded.spec, redactor_for_plan(client.home, old, loaded.spec))
     if not planned.changed:
         note_files(client.home, loaded)
         return planned
@@ -312,121 +306,3 @@ def _user_name() -> str:
         return getpass.getuser()
     except (KeyError, OSError):
         return ""
-
-
-def wait_until_ready(cli: CliContext, client: Client, timeout_s: float | None = None) -> None:
-    """Wait until every service is ready and every on-start task has ended.
-
-    Exits with status 1 on failure, and 124 on timeout.
-    """
-    deadline = None if timeout_s is None else time.monotonic() + timeout_s
-    progress, failure_grace = Progress(cli, ()), WaitForFailing()
-    try:
-        while True:
-            polled_at = time.monotonic()
-            response = retry_unavailable(client, lambda: client.fetch(Units, "GET", "/v1/units"))
-            check_writable(response, "free disk space; the units then start automatically")
-            units = [unit for unit in response["units"] if is_awaited(unit)]
-            pending, failed = verdict(units, failure_grace.failing(units, polled_at))
-            stopped = [unit for unit in response["units"] if unit.get("update") == "stopped"]
-            if not pending or failure_grace.is_over(pending, failed, stopped, polled_at):
-                break
-            progress.update(units)
-            if deadline is not None and time.monotonic() > deadline:
-                progress.clear()
-                cli.message(f"timed out after {timeout_s:g} s waiting for these units (see `hw why NAME`):")
-                print_pending(cli, client.at_once(), [name_of(unit) for unit in pending])
-                raise click.exceptions.Exit(Exit.TIMEOUT)
-            rest = poll_delay_s(polled_at, POLL_INTERVAL_S)
-            time.sleep(rest if deadline is None else max(0.0, min(rest, deadline - time.monotonic())))
-    finally:
-        progress.clear()
-    for unit in stopped:
-        message = f"{short(name_of(unit))} keeps the previous configuration: {short(unit['update_reason'])}"
-        cli.message(message, "red")
-    if stopped:
-        cli.message("apply a corrected or the previous configuration; run `hw why NAME` for details")
-    _print_failures(cli, client.at_once(), failed, pending)
-    if failed or stopped:
-        raise click.exceptions.Exit(Exit.FAILED)
-    _wait_for_topics(cli, client, min(deadline or float("inf"), time.monotonic() + TOPICS_TIMEOUT_S))
-    cli.message(f"{cli.platform} is up: all services are ready and all on-start tasks have finished")
-
-
-def _wait_for_topics(cli: CliContext, client: Client, deadline: float) -> None:
-    """Wait until the topics match their declarations, which scripts rely on, unless the broker has a problem."""
-    while True:
-        polled_at, platform = time.monotonic(), retry_unavailable(client, client.platform)
-        if not platform.get("topics_pending") or platform["topics_trouble"]:
-            return
-        if polled_at > deadline:
-            cli.message("the topics do not match their declarations yet; see `hw topic ls`", "yellow")
-            return
-        time.sleep(poll_delay_s(polled_at, POLL_INTERVAL_S))
-
-
-def _print_failures(cli: CliContext, client: Client, failed: Sequence[UnitShape], pending: Sequence[UnitShape]) -> None:
-    """Print the failed instances with their last output, and those that are still pending."""
-    for unit in failed:
-        state = unit["found"] if unit["found"] in FAILED_STATES else "failing"
-        cli.message(f"{short(name_of(unit))} {state_phrase(state)}: {short_names(unit.get('reason') or '?')}", "red")
-        print_last_output(cli, client, [name_of(unit)])
-    if failed and pending:
-        cli.message("still pending:")
-        print_pending(cli, client, [name_of(unit) for unit in pending])
-    if failed:
-        cli.message(f"run `hw why {short(name_of(failed[0]))}` for details")
-
-
-class WaitForFailing:
-    """Decides when `--wait` gives up on failing units."""
-
-    def __init__(self) -> None:
-        self._failing: dict[str, float] = {}  # when each service's current run of failures was first seen
-        self._stopped_at = self._failed_at = 0.0
-
-    def failing(self, units: Sequence[UnitShape], now: float) -> set[str]:
-        """The services that have kept failing for a while. A few failures are normal while a dependency starts."""
-        failures = {name_of(unit): unit.get("failures") or 0 for unit in units if unit["kind"] == "service"}
-        ready = {name_of(unit) for unit in units if unit["found"] == "ready"}
-        self._failing = {
-            name: self._failing.get(name, now) for name, count in failures.items() if count and name not in ready
-        }
-        return {name for name, at in self._failing.items() if now - at >= FAILING_S and failures[name] >= FAILURES_MANY}
-
-    def is_over(
-        self, moving: Sequence[UnitShape], failed: Sequence[UnitShape], stopped: Sequence[UnitShape], now: float
-    ) -> bool:
-        """Whether to give up although some instances are pending.
-
-        That is the case if an update has stopped, or if some instances have failed and the rest are blocked or slow.
-        """
-        self._stopped_at = (self._stopped_at or now) if stopped else 0.0
-        self._failed_at = (self._failed_at or now) if failed else 0.0
-        wait_for_bad = bool(failed) and all(unit["found"] == "waiting" for unit in moving)
-        return (
-            wait_for_bad
-            or bool(stopped and now - self._stopped_at > STOPPED_GRACE_S)
-            or bool(failed and now - self._failed_at > FAILING_S)
-        )
-
-
-def is_awaited(unit: UnitShape) -> bool:
-    """Whether `--wait` waits for an instance: a service that should be up, or an on-start task.
-
-    An older system process does not report which tasks are on-start, so all of them count.
-    """
-    return bool(unit["wanted"] == "up" if unit["kind"] == "service" else unit.get("on_start", True))
-
-
-def verdict(units: Sequence[UnitShape], failing: Collection[str] = ()) -> tuple[list[UnitShape], list[UnitShape]]:
-    """Return the pending and the failed instances. Those in `failing` count as failed. Pure."""
-    pending, failed = [], []
-    for unit in filter(is_awaited, units):
-        if unit["found"] in FAILED_STATES or name_of(unit) in failing:
-            failed.append(unit)
-        elif unit["kind"] == "task":
-            pending += [] if unit["found"] in IDLE_STATES else [unit]
-        elif unit["found"] not in ("ready", "done") or unit.get("update") == "pending":
-            pending.append(unit)
-    return pending, failed
