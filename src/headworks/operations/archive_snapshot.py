@@ -11,12 +11,12 @@ from itertools import groupby
 
 import pyarrow as pa
 
+from headworks.operations.archive_gaps import ArchiveGaps
 from headworks.operations.archive_overlap import unarchived_ranges
 from headworks.operations.topics.chunks import OffsetRanges, offset_ranges
 from headworks.stage.archives.expiry_mark import expired_before_ms
 from headworks.stage.archives.file_index import TIME_MIN, FileIndex, Summary, may_have_keys
-from headworks.stage.archives.file_names import DAY_MS, RECOMPUTED, day_of
-from headworks.stage.archives.lineage import lineage_path, read_lineage
+from headworks.stage.archives.file_names import day_of
 from headworks.stage.archives.maintenance import same_writers
 from headworks.stage.archives.parquet import Head
 from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
@@ -33,11 +33,11 @@ class ArchiveSnapshot:
 
     def __init__(self, storage: Storage, period: range, origin: str = "", kept_from_ms: int = TIME_MIN) -> None:
         self._origin, self._kept_from_ms = origin, kept_from_ms
-        self._missing_days = list[str]()
         self._expired_before_ms, self._uncompared = TIME_MIN, range(0)
         self.storage, self._period = storage, period
         self.files = self._listed = list[StoredFile]()
         self.index = FileIndex(storage)
+        self._evidence = ArchiveGaps(storage, self.index)
         self.writer, self.head = "", Head(0, {}, pa.schema([]))
 
     def list_all(self) -> None:
@@ -65,44 +65,39 @@ class ArchiveSnapshot:
             if file.name.writer in own
             and not (file.name.is_original and file.name.writer == writer and file.name.number > head.number)
         ]
-        self._missing_days = sorted({*self._find_missing_days(own)})
+        self._evidence.inspect(self.files, own, writer, self.head, self._expired_before_ms)
 
-    def _find_missing_days(self, writers: set[str]) -> Iterator[str]:
-        """The days of the period that have lost a merged file. A recompute deletes such files on purpose."""
-        storage, period = self.storage, self._period
-        if not isinstance(storage, DirectoryStorage) or RECOMPUTED in writers:
-            return
-        for writer in writers:
-            lineage = read_lineage(lineage_path(storage.directory, storage.prefix + writer))
-            lineage.note_missing({file.name.text for file in self.files})
-            unexpired = (newest_ms for newest_ms in lineage.missing.values() if newest_ms >= self._expired_before_ms)
-            for start_ms in (newest_ms - newest_ms % DAY_MS for newest_ms in unexpired):
-                if max(self._kept_from_ms, period.start - DAY_MS) < start_ms < period.stop:
-                    yield day_of(start_ms)
+    @property
+    def _missing_days(self) -> list[str]:
+        """The days of the period that have lost a file other than by retention."""
+        kept_from_ms, period = max(self._kept_from_ms, self._expired_before_ms), self._period
+        unexpired = (part for part in self._evidence.missing if part.start >= kept_from_ms)
+        return sorted(day_of(part.start) for part in unexpired if part.start < period.stop and part.stop > period.start)
 
     def topic_ranges(self, cluster: KafkaClient, topic: str) -> list[tuple[OffsetRanges, range]]:
         """The offsets and times of the records before the archive's oldest row, in its gaps, and after its end.
 
         A late record can have any offset. Searching all of them is slow, and needed only if files are missing.
         """
-        period, earlier, later = self._period, OffsetRanges(), OffsetRanges()
+        period, committed, later = self._period, OffsetRanges(), OffsetRanges()
         ranges = offset_ranges(cluster, topic, period.start)
         if (oldest_ms := self._oldest_ms()) is None:
             return [(ranges, period)]
         archived = offset_ranges(cluster, topic, oldest_ms)
         complete_from_ms = max([self._expired_before_ms, *(summary.newest_ms + 1 for summary in self._omitted())])
-        lacks_files = period.start < max(self._kept_from_ms, complete_from_ms)
         for partition, offsets in ranges.items():
             position = self.head.positions.get(partition[1])
             end = max(offsets.start, position.offset if position else 0)
-            earlier[partition] = range(
-                offsets.start, min(end, offsets.stop if lacks_files else archived[partition].start)
-            )
+            committed[partition] = range(offsets.start, min(end, offsets.stop))
             later[partition] = range(end, offsets.stop)
-        before = range(period.start, min(period.stop, oldest_ms))
-        parts = [(earlier, before)] if before else []
-        if partial := range(max(period.start, oldest_ms), min(period.stop, complete_from_ms)):
-            parts += [(run, partial) for run in self._gaps(cluster, earlier, partial)]
+        parts = list[tuple[OffsetRanges, range]]()
+        if before := range(period.start, min(period.stop, oldest_ms)):
+            lacks_files = period.start < max(self._kept_from_ms, complete_from_ms) or self._evidence.lacks_days(before)
+            earlier = committed if lacks_files else self._evidence.until_last_gap(committed, archived)
+            parts += [(earlier, part) for part in self._evidence.without_recomputed([before])]
+        covered = range(max(period.start, oldest_ms), period.stop)
+        for suspect in self._evidence.periods(cluster, committed, archived, covered, range(TIME_MIN, complete_from_ms)):
+            parts += [(run, suspect) for run in self._gaps(cluster, committed, suspect)]
         return [*parts, (later, period)]
 
     def _gaps(self, cluster: KafkaClient, ranges: OffsetRanges, period: range) -> list[OffsetRanges]:
@@ -136,12 +131,12 @@ class ArchiveSnapshot:
     def warning(self) -> str:
         """Set if files of the period are omitted or missing. Call `fill_index` and `topic_ranges` first."""
         if self._missing_days:
-            reason = f"merged files of {self.storage.prefix} are missing, the first from {self._missing_days[0]}"
+            reason = f"files of {self.storage.prefix} are missing, the first from {self._missing_days[0]}"
         elif self._omitted():
             reason = f"it omits the files that {self.storage.prefix} wrote while it did not copy this topic unchanged"
         elif self._uncompared:
             days = f"{day_of(self._uncompared[0])} to {day_of(self._uncompared[-1])}"
-            reason = f"it omits the records from {days} that have expired in {self.storage.prefix}; query the topic"
+            reason = f"it omits the records from {days} that {self.storage.prefix} lacks; query the topic"
         else:
             return ""
         return f"the history of {self._origin} may be incomplete: {reason}"

@@ -18,6 +18,7 @@ from obstore.store import S3Store
 
 from headworks.connectors.table import parse_address
 from headworks.errors import Conflict, Refused, Unavailable
+from headworks.operations.archive_gaps import ArchiveGaps
 from headworks.stage.archives import file_index, s3_storage
 from headworks.stage.archives.bucket import Bucket
 from headworks.stage.archives.file_names import DAY_MS
@@ -183,6 +184,20 @@ def test_an_invalid_address_is_rejected_without_its_secret(address: str) -> None
     with pytest.raises((ValueError, Refused)) as caught:
         target_at(f"parquet:s3://{address}endpoint=http://127.0.0.1:{free_port()}")
     assert "hidden" not in str(caught.value)
+
+
+def test_a_deleted_part_of_a_commit_is_noticed(endpoint: str) -> None:
+    address = f"parquet:s3://{seaweedfs.LOGIN}@lake/parts?endpoint={endpoint}&partition=date"
+    for number in (1, 2):
+        with closing(target_at(address, "main.copy.to.lake")) as target:
+            target.open("raw", [0])
+            target.write([Record(None, b"{}", (), day * DAY_MS) for day in (1, 2)], {0: Position(2 * number)})
+            target.flush()
+    storage = s3_storage.BucketStorage(target._bucket, "copy")
+    storage.delete(storage.list_files()[-1])
+    gaps = ArchiveGaps(storage, file_index.FileIndex(storage))
+    gaps.inspect(storage.list_files(), {""}, "", target.head(), file_index.TIME_MIN)
+    assert [gaps.lacks_days(range(day * DAY_MS, (day + 1) * DAY_MS)) for day in (1, 2)] == [False, True]
 
 
 def test_retention_reads_each_footer_once_and_keeps_the_position(endpoint: str, proxy: Any, monkeypatch: Any) -> None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import os
 import random
 import time
 import uuid
 from contextlib import closing
 from decimal import Decimal
+from types import SimpleNamespace
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -29,7 +31,9 @@ from headworks.stage.archives.storage import DirectoryStorage
 from headworks.stage.interface import Position
 from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.recompute.archive_input import ArchiveInput
+from headworks.stage.recompute.archive_range import ArchiveRange
 from headworks.stage.recompute.messages import Archive
+from headworks.stage.recompute.ranges import TimeRange
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.broker_server import Wire, running
@@ -145,6 +149,71 @@ def test_history_has_every_record_despite_late_data_merging_and_changing_retenti
             assert history.read(period, kept_from_ms=ago(days)) == (expected, "")
 
 
+@pytest.mark.parametrize("seed", range(12))
+def test_history_has_every_record_despite_skipped_records_wrong_clocks_and_deleted_files(history, broker, seed):
+    chance, times_ms, ends, topic = random.Random(seed), [], [0, 0], f"{history.topic}-wide"
+    with Wire(broker.address) as wire:
+        create(wire, topic, partitions=2, retention_ms="-1")
+    history.topic, note = topic, id_of(history.cluster, topic)[0]
+    for step in range(10):
+        records = []
+        for partition, key in enumerate([b"a", b"b"]):
+            ages = [chance.choice([-40, -3, 4, 8, 20]) if chance.random() < 0.2 else 12 - step for _ in range(3)]
+            numbered = enumerate(ages, len(times_ms))
+            batch = [record(n)._replace(key=key, timestamp_ms=ago(age) + n) for n, age in numbered]
+            history.cluster.producer().append(topic, batch, partition)
+            ends[partition] += len(batch)
+            times_ms += (row.timestamp_ms for row in batch)
+            records += batch
+        if step < seed % 3:  # `start: newest`
+            continue
+        with closing(ParquetTarget(str(history.path), "s")) as target:
+            target.open(topic, [0, 1])
+            target.write(records, {partition: Position(end, note) for partition, end in enumerate(ends)})
+            target.flush()
+        files = history.storage.list_files()
+        for file in files:
+            os.utime(file.location, (ago(12 - step) / 1000,) * 2)
+        if chance.random() < 0.4:
+            os.unlink(chance.choice(files).location)
+        history.maintain(f"retention={chance.choice([5, 60, 60]) if seed > 5 else 60}d" + "&merge=daily" * (seed % 2))
+        for period in (ALL_TIME, range(ago(start := chance.randrange(20)), ago(start - 6))):
+            assert history.read(period)[0] == [n for n, time_ms in enumerate(times_ms) if time_ms in period]
+
+
+def test_a_complete_archive_is_not_compared_with_its_topic(history, monkeypatch):
+    monkeypatch.setattr(archive_overlap, "RECORDS_MAX", 0)
+    history.add(6, 5, 20, 4, 3)
+    for _ in range(2):
+        assert history.read() == ([1, 2, 3, 4, 5], "")
+        history.maintain()
+
+
+def test_a_missing_unmerged_file_is_reported_before_and_after_merging(history):
+    history.add(6, 5, 4, 3)
+    (history.path / "s-000000002.parquet").unlink()
+    for _ in range(2):
+        values, warning = history.read()
+        assert values == [1, 2, 3, 4] and "are missing" in warning
+        assert "are missing" in history.read(range(ago(5), ago(4.9)))[1]
+        history.maintain()
+
+
+@pytest.mark.parametrize("options", ["merge=daily", "retention=60d"])
+def test_recomputed_rows_replace_those_of_the_topic_and_their_loss_is_reported(history, options):
+    history.add(6, 5, 4, 3, 2)
+    history.maintain(options)
+    spec = StageSpec(history.topic, (f"parquet:{history.path}",))
+    target = ArchiveRange(route(target=spec.targets[0], group=GROUP, spec=spec))
+    for start, value in [(5, 20), (6, 10), (5, 21)]:
+        request = SimpleNamespace(range=TimeRange(ago(start), ago(start - 0.5)))
+        target.replace(request, [[record(value, start - 0.1)]], lambda: None)
+    assert history.read() == ([3, 4, 5, 10, 21], "")
+    for path in list(history.path.glob("s+recomputed-*")):
+        path.unlink()
+        assert "are missing" in history.read()[1]
+
+
 def test_a_late_record_does_not_hide_the_records_of_omitted_files(history):
     history.add(6, 5, source="other")
     history.add(4, 20)
@@ -154,11 +223,11 @@ def test_a_late_record_does_not_hide_the_records_of_omitted_files(history):
 def test_too_many_records_to_compare_are_reported(history, monkeypatch):
     history.add(9, 8, 0, 20)
     history.maintain("retention=5d")
-    monkeypatch.setattr(archive_overlap, "RECORDS_MAX", 3)
+    monkeypatch.setattr(archive_overlap, "RECORDS_MAX", 4)
     assert history.read() == ([1, 2, 3, 4], "")
-    monkeypatch.setattr(archive_overlap, "RECORDS_MAX", 2)
+    monkeypatch.setattr(archive_overlap, "RECORDS_MAX", 3)
     values, warning = history.read()
-    assert values == [3, 4] and f"{day_of(ago(20))} to {day_of(ago(8))}" in warning
+    assert values == [3, 4] and f"{day_of(ago(20))} to {day_of(ago(0))}" in warning
 
 
 def test_files_expire_even_if_the_mark_cannot_be_written(history):

@@ -42,6 +42,12 @@ def day_of(timestamp_ms: int) -> str:
     return str(_EPOCH + timedelta(min(max(timestamp_ms // DAY_MS, 0), DAY_MAX)))
 
 
+def day_period(day: str) -> range:
+    """The timestamps of a UTC date."""
+    start_ms = (date.fromisoformat(day) - _EPOCH).days * DAY_MS
+    return range(start_ms, start_ms + DAY_MS)
+
+
 def stage_names(prefix: str, names: Iterable[str]) -> list[FileName]:
     """The names that belong to a stage, sorted. A writer's merged files precede its original ones."""
     pattern = re.compile(

@@ -1,22 +1,40 @@
-"""The hidden file `.PREFIX.lineage`, from which `hw stage recompute` learns whether merged days are complete.
+"""The hidden file `.PREFIX.lineage`, from which recomputes and queries learn whether merged days are complete.
 
 Original files prove that by their consecutive numbers and offsets. Merging deletes them, so it records the outcome.
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
+import pyarrow as pa
 import pyarrow.parquet as pq
 
+from headworks.foundation import files
+from headworks.stage.archives.file_names import day_of
 from headworks.stage.archives.origin import file_origin
 
 POSITIONS = b"headworks.positions"  # metadata of an original file: [offset, note] by partition
+DATES = b"headworks.dates"  # metadata of a bucket's head: the number of files in each `date=` directory
+GAPS_MAX = 1000
 Ends = dict[int, tuple[int, str]]
+
+
+class Gap(NamedTuple):
+    """The offsets of missing original files and of the next file, which has `rows`.
+
+    A writer's first file counts too, without `starts`, because the stage may have skipped earlier records.
+    """
+
+    starts: Ends
+    ends: Ends
+    rows: int
+    times_ms: tuple[int, int]  # of the newest rows before and after the gap
+    was_oldest: bool  # of the original files, which expire in order
 
 
 class Lineage(msgspec.Struct):
@@ -28,11 +46,17 @@ class Lineage(msgspec.Struct):
     newest_ms: int = 0
     complete_from_ms: int = 0  # earlier rows may be missing or repeated
     merged: dict[str, int] = {}  # the time of the newest row of each merged file
-    missing: dict[str, int] = {}  # likewise, of vanished files that are not the oldest
+    missing: dict[str, int] = {}  # likewise, of vanished files
+    gaps: list[Gap] = []
+    recomputed: list[tuple[int, int]] = []  # periods; only for the writer `RECOMPUTED`, whose files count as merged
 
-    def add(self, number: int, footer: pq.FileMetaData, newest_ms: int) -> bool:
+    def add(self, number: int, footer: pq.FileMetaData, newest_ms: int, *, is_oldest: bool = False) -> bool:
         """Append an original file, and return whether it follows without a gap, a replay or another origin."""
-        ends = msgspec.json.decode((footer.metadata or {})[POSITIONS], type=Ends)
+        ends = ends_of(footer)
+        if not self.number or number > self.number + 1:
+            self.gaps = [*self.gaps, Gap(self.ends, ends, footer.num_rows, (self.newest_ms, newest_ms), is_oldest)][
+                -GAPS_MAX:
+            ]
         advance = sum(offset for offset, _ in ends.values()) - sum(offset for offset, _ in self.ends.values())
         follows = number == self.number + 1 and bool(0 < footer.num_rows <= advance)
         origin = file_origin(footer)
@@ -48,8 +72,33 @@ class Lineage(msgspec.Struct):
         for name in self.merged.keys() - present:
             self.missing[name] = self.merged.pop(name)
             self.complete_from_ms = max(self.complete_from_ms, self.missing[name] + 1)
-        oldest_ms = min(self.merged.values(), default=math.inf)
-        self.missing = {name: at for name, at in self.missing.items() if name not in present and at >= oldest_ms}
+        for name in self.missing.keys() & present:
+            self.merged[name] = self.missing.pop(name)
+
+    def save(self, path: Path, expired_before_ms: int) -> None:
+        """Write the file durably. The expiry mark accounts for files that have expired."""
+        self.missing = {
+            name: newest_ms
+            for name, newest_ms in self.missing.items()
+            if _may_be_newer(name, newest_ms, expired_before_ms)
+        }
+        files.replace(path, msgspec.json.encode(self), durable=True, mode=0o666)
+
+
+def _may_be_newer(name: str, newest_ms: int, time_ms: int) -> bool:
+    """The name of a merged file has its day, which a wrong clock can put after `newest_ms`."""
+    day = name.rpartition("+")[2].rpartition("-")[0]
+    return newest_ms >= time_ms or (day[:1].isdigit() and day > day_of(time_ms))
+
+
+def ends_of(footer: pq.FileMetaData) -> Ends:
+    """The position after an original file. Raises KeyError or ValueError."""
+    return msgspec.json.decode((footer.metadata or {})[POSITIONS], type=Ends)
+
+
+def date_counts(head: pa.Schema) -> dict[str, int]:
+    """See `DATES`."""
+    return msgspec.json.decode((head.metadata or {}).get(DATES, b"{}"), type=dict[str, int])
 
 
 def lineage_path(directory: Path, prefix: str) -> Path:

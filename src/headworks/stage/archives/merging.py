@@ -28,6 +28,7 @@ import pyarrow.parquet as pq
 from headworks.errors import Corrupt, Error, Unavailable
 from headworks.foundation import files
 from headworks.foundation.disk_space import disk_space
+from headworks.stage.archives.expiry_mark import expired_before_ms
 from headworks.stage.archives.external_sort import sorted_tables
 from headworks.stage.archives.file_index import FileIndex, unreadable
 from headworks.stage.archives.file_names import DAY_MAX, DAY_MS, day_of
@@ -55,6 +56,7 @@ class Merge:
         self._staged = Rewrite(storage.directory, storage.prefix).staged
         self._merged = [file for file in storage.list_files() if file.name.day and file.name.writer == writer]
         self._lineage = read_lineage(lineage_path(storage.directory, self._prefix))
+        self._expired_before_ms = expired_before_ms(storage)
 
     def prepare(self) -> list[str]:
         """Write the new files, and return the names of those that they supersede."""
@@ -70,8 +72,7 @@ class Merge:
         written = sum(self._write_day(day, map(itemgetter(1), parts)) for day, parts in days)
         if written != (expected := sum(self._index.summary(file).rows for file in inputs)):
             raise Corrupt(f"the merged files have {written:,} rows instead of {expected:,}")
-        lineage = msgspec.json.encode(self._lineage)
-        files.replace(lineage_path(self._staged, self._prefix), lineage, durable=True, mode=0o666)
+        self._lineage.save(lineage_path(self._staged, self._prefix), self._expired_before_ms)
         return [file.name.text for file in inputs]
 
     def _rewritten(self) -> list[StoredFile]:
@@ -99,7 +100,9 @@ class Merge:
         for file in self._originals:
             newest_ms = min(self._index.summary(file).newest_ms, file.modified_ns // 10**6)
             try:
-                self._lineage.add(file.name.number, pq.read_metadata(file.location), newest_ms)
+                self._lineage.add(
+                    file.name.number, pq.read_metadata(file.location), newest_ms, is_oldest=file == self._originals[0]
+                )
             except (KeyError, ValueError) as error:
                 raise Corrupt(f"{file.name.text} was not written by a stage", hint="move the file away") from error
 

@@ -18,7 +18,7 @@ import json
 import threading
 import time
 import uuid
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
 import pyarrow as pa
@@ -27,6 +27,7 @@ import pyarrow.parquet as pq
 from headworks.errors import Unavailable
 from headworks.stage.archives.bucket import Bucket
 from headworks.stage.archives.file_names import day_of
+from headworks.stage.archives.lineage import DATES, date_counts
 from headworks.stage.archives.maintenance import Maintenance
 from headworks.stage.archives.origin import stage_origin
 from headworks.stage.archives.parquet import EVERY_S, Head, ParquetTarget, RecordBuffer, file_settings
@@ -38,6 +39,7 @@ from headworks.stage.route import Route
 
 STAGED = b"headworks.staged"  # metadata of `last`: the final name of each staged file
 NONCE = b"headworks.nonce"  # makes the ETag of each write unique
+DATES_MAX = 4000
 PUBLISH_S, POLL_S = 10.0, 0.1  # how long a reader waits for step 3
 
 
@@ -62,6 +64,7 @@ class S3Target(ParquetTarget):
         self._bucket, self._by_date, self._etag = bucket, by_date, ""
         self._head, self._staging = f"{STATE}/{name}/last", f"{STATE}/{name}/staged"
         self._staged: dict[str, str] = {}
+        self._dates, self._new_dates = Counter[str](), Counter[str]()
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
         self.close()
@@ -89,6 +92,7 @@ class S3Target(ParquetTarget):
             number, name = max(numbered)
             self._resume_from(io.BytesIO(self._bucket.download(name)), name, number)
         self._positions, self._stored = dict(self.written), dict(self.written)
+        self._dates, self._new_dates = Counter(date_counts(self._schema)), Counter[str]()
         return self.written
 
     def head(self) -> Head:
@@ -109,6 +113,8 @@ class S3Target(ParquetTarget):
             buffer.write(file, columns, metadata)
             self._bucket.upload(name, file.getvalue())
             self._staged[name] = directory + self._path(self._number + 1).name
+        if self._by_date:
+            self._new_dates = Counter(name.removeprefix("date=").partition("/")[0] for name in self._staged.values())
 
     def _partitions(self) -> Iterator[tuple[str, RecordBuffer]]:
         """In name order, so that the last file has the widest schema."""
@@ -124,6 +130,8 @@ class S3Target(ParquetTarget):
     def _store(self, schema: pa.Schema) -> None:
         """Commit, and publish the staged files."""
         head, metadata = io.BytesIO(), {STAGED: json.dumps(self._staged), NONCE: uuid.uuid4().hex}
+        dates = dict(sorted((self._dates + self._new_dates).items())[-DATES_MAX:])
+        metadata[DATES] = json.dumps(dates)
         pq.ParquetWriter(head, schema.with_metadata(schema.metadata | metadata)).close()
         if not (etag := self._bucket.swap(self._head, head.getvalue(), self._etag)):
             raise Unavailable(f"cannot write to {self._bucket.shown}: another process has changed the position")
@@ -131,6 +139,7 @@ class S3Target(ParquetTarget):
             self._bucket.move(name, final)
         # After a failed move the ETag stays stale, so nothing can be committed until `open` has finished the moves.
         self._etag, self._staged, self._stored = etag, {}, dict(self._positions)
+        self._dates, self._new_dates = Counter(dates), Counter[str]()
 
 
 def create_target(route: Route) -> S3Target:

@@ -21,12 +21,15 @@ import pyarrow.parquet as pq
 from headworks.errors import Corrupt, Refused, Unavailable
 from headworks.foundation import files
 from headworks.foundation.file_locks import locked
-from headworks.stage.archives.file_names import RECOMPUTED, stage_names
+from headworks.stage.archives.expiry_mark import expired_before_ms
+from headworks.stage.archives.file_names import RECOMPUTED, FileName, stage_names
+from headworks.stage.archives.lineage import lineage_path, read_lineage
 from headworks.stage.archives.merging import merged_writer
 from headworks.stage.archives.origin import ORIGIN, stage_origin
 from headworks.stage.archives.parquet import BYTES_MAX, RECORDS_MAX, RecordBuffer, file_prefix
 from headworks.stage.archives.parquet_columns import TIME, Columns
 from headworks.stage.archives.rewrite import Rewrite
+from headworks.stage.archives.storage import DirectoryStorage
 from headworks.stage.positions.parquet_slots import ParquetSlots
 from headworks.stage.recompute.messages import Replacement, StepRequest
 from headworks.stage.recompute.ranges import NEVER_MS, TimeCounts, TimeRange
@@ -75,8 +78,26 @@ class ArchiveRange:
             after = self._stage_records(chunks, paths)
             check()
             emptied = [path.name for path in affected if not pq.read_metadata(self._staged / path.stem).num_rows]
-            self._rewrite.commit([name.text for name in stage_names(self._prefix, emptied) if not name.is_original])
+            deleted = [name for name in stage_names(self._prefix, emptied) if not name.is_original]
+            self._stage_lineages(request.range, paths, deleted)
+            self._rewrite.commit([name.text for name in deleted])
         return Replacement(self._route.stage_name, self._route.target.shown, before, after)
+
+    def _stage_lineages(self, period: TimeRange, paths: Sequence[Path], deleted: Sequence[FileName]) -> None:
+        """Record the new and the deleted files, so that queries notice any others that vanish."""
+        deleted_names = {name.text for name in deleted}
+        expired_ms = expired_before_ms(DirectoryStorage(self._directory, self._prefix))
+        for writer in {RECOMPUTED, *(name.writer for name in deleted)}:
+            lineage = read_lineage(lineage_path(self._directory, self._prefix + writer))
+            lineage.note_missing({path.name for path in paths} - deleted_names)
+            if writer == RECOMPUTED:
+                lineage.recomputed = sorted({*lineage.recomputed, (period.start_ms, period.end_ms)})
+                for name in stage_names(self._prefix, (f"{path.name}.parquet" for path in self._staged.iterdir())):
+                    if name.writer == RECOMPUTED and name.text not in deleted_names:
+                        lineage.merged[name.text] = span_of(self._staged / Path(name.text).stem).end_ms - 1
+            for text in deleted_names:
+                lineage.missing.pop(text, None)
+            lineage.save(lineage_path(self._staged, self._prefix + writer), expired_ms)
 
     def _is_merged(self, path: Path) -> bool:
         return any(name.day for name in stage_names(self._prefix, [path.name]))

@@ -1,0 +1,182 @@
+"""Finds evidence that an archive lacks records from before its latest commit.
+
+Original files have consecutive numbers, the lineage lists the merged and recomputed ones, and the head of a bucket
+counts the files of each date. Read next: `archive_overlap.py`, which finds the records themselves.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
+
+from headworks.operations.archive_overlap import GROUP_RECORDS, RECORDS_MAX
+from headworks.operations.topics.chunks import OffsetRanges, chunks_in
+from headworks.stage.archives.file_index import TIME_MIN, FileIndex, unreadable
+from headworks.stage.archives.file_names import RECOMPUTED, day_of, day_period, stage_names
+from headworks.stage.archives.lineage import Ends, Gap, Lineage, date_counts, ends_of, lineage_path, read_lineage
+from headworks.stage.archives.parquet import Head
+from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
+from headworks.stage.kafka.notes import topic_id
+from headworks.streams.client.interface import KafkaClient
+
+
+class ArchiveGaps:
+    """`missing` has the periods that lack a file. The oldest files do not count, because users prune archives."""
+
+    def __init__(self, storage: Storage, index: FileIndex) -> None:
+        self._storage, self._index = storage, index
+        self._topic_id = ""
+        self._gaps = list[Gap]()
+        self._incomplete_days = set[str]()
+        self._recomputed = list[tuple[int, int]]()
+        self.missing = list[range]()
+
+    def inspect(
+        self, files: Sequence[StoredFile], writers: set[str], writer: str, head: Head, expired_before_ms: int
+    ) -> None:
+        """`writers` are the tags that `writer` has had. Reads only the footers next to a gap."""
+        self._topic_id = topic_id(next(iter(head.positions.values())).note)
+        for tag in {*writers, writer}:
+            own = [file for file in files if file.name.writer == tag]
+            lineage = self._inspect_lineage(tag, own)
+            originals = [file for file in own if file.name.is_original]
+            self._inspect_numbers(lineage, originals, head if tag == writer else None)
+        if "" in {*writers, writer} and RECOMPUTED not in writers:
+            self._inspect_lineage(RECOMPUTED, [])
+        for gap in self._gaps:
+            may_have_expired = gap.was_oldest and expired_before_ms > TIME_MIN
+            if gap.starts and not may_have_expired:
+                self.missing.append(range(min(gap.times_ms), max(gap.times_ms) + 1))
+        self._recomputed = [
+            (max(start, expired_before_ms), end) for start, end in self._recomputed if end > expired_before_ms
+        ]
+        present = Counter(file.name.partition for file in files if file.name.writer == writer)
+        self._incomplete_days |= {
+            day for day, count in date_counts(head.schema).items() if present[f"date={day}/"] < count
+        }
+
+    def _inspect_lineage(self, writer: str, files: Sequence[StoredFile]) -> Lineage:
+        storage = self._storage
+        if not isinstance(storage, DirectoryStorage):
+            return Lineage()
+        lineage = read_lineage(lineage_path(storage.directory, storage.prefix + writer))
+        lineage.note_missing({file.name.text for file in files})
+        has_lost_rows = lineage.complete_from_ms > 0
+        self._gaps += (gap._replace(rows=0) if has_lost_rows else gap for gap in lineage.gaps)
+        self._recomputed += lineage.recomputed
+        for name in stage_names(storage.prefix, lineage.missing):
+            newest_ms = lineage.missing[name.text]
+            if not name.day:
+                self.missing += (
+                    range(start, newest_ms + 1) for start, end in lineage.recomputed if start <= newest_ms < end
+                )
+                continue
+            self._incomplete_days.add(name.day)
+            if any(other_ms <= newest_ms for other_ms in lineage.merged.values()):
+                self.missing.append(day_period(name.day))
+        return lineage
+
+    def _inspect_numbers(self, lineage: Lineage, originals: Sequence[StoredFile], head: Head | None) -> None:
+        commits = {file.name.number: file for file in originals if file.name.number > lineage.number}
+        previous = lineage.number
+
+        def add_gap(ends: Ends, rows: int, newest_ms: int) -> None:
+            starts, time_ms = lineage.ends, lineage.newest_ms
+            if file := commits.get(previous):
+                starts, time_ms = self._ends(file), self._index.summary(file).newest_ms
+            self._gaps.append(Gap(starts, ends, rows, (time_ms, newest_ms), file is None))
+
+        for number, file in sorted(commits.items()):
+            if not previous or number != previous + 1:
+                summary = self._index.summary(file)
+                add_gap(self._ends(file), summary.rows, summary.newest_ms)
+            previous = number
+        if head and head.number > previous:
+            add_gap(
+                {partition: (at.offset, at.note) for partition, at in head.positions.items()},
+                0,
+                round(time.time() * 1000),
+            )
+
+    def _ends(self, file: StoredFile) -> Ends:
+        try:
+            return ends_of(self._storage.footer(file))
+        except (KeyError, ValueError) as error:
+            raise unreadable(file.name.text, error) from error
+
+    def periods(
+        self, cluster: KafkaClient, ranges: OffsetRanges, archived: OffsetRanges, period: range, expired: range
+    ) -> list[range]:
+        """The parts of a period in which the archive may lack records of `ranges`, including `expired`.
+
+        `archived` starts at the first records that are not older than the archive.
+        """
+        suspects = [expired, *map(day_period, self._incomplete_days)]
+        for gap in self._gaps:
+            inside = self._within(gap, ranges)
+            if any(inside.values()) and (gap.starts or _exceeds(cluster, self._within(gap, archived), gap.rows)):
+                suspects += _time_spans(cluster, inside, period)
+        overlaps = (range(max(period.start, part.start), min(period.stop, part.stop)) for part in suspects)
+        return self.without_recomputed(_spans(filter(None, overlaps)))
+
+    def without_recomputed(self, parts: list[range]) -> list[range]:
+        """Subtract the periods of which the topic has only superseded results."""
+        for start_ms, end_ms in self._recomputed:
+            before = [range(part.start, min(part.stop, start_ms)) for part in parts]
+            after = [range(max(part.start, end_ms), part.stop) for part in parts]
+            parts = list(filter(None, before + after))
+        return parts
+
+    def lacks_days(self, period: range) -> bool:
+        """Whether files of the period's days are gone. Their records can have any offset."""
+        return any(day_of(period[0]) <= day <= day_of(period[-1]) for day in self._incomplete_days)
+
+    def until_last_gap(self, ranges: OffsetRanges, archived: OffsetRanges) -> OffsetRanges:
+        """The offsets that can hold records from before the archive's oldest row, unless it `lacks_days`."""
+        earlier = OffsetRanges()
+        for partition, offsets in ranges.items():
+            end = max([archived[partition].start, *(self._offset(gap.ends, partition[1]) for gap in self._gaps)])
+            earlier[partition] = range(offsets.start, min(end, offsets.stop))
+        return earlier
+
+    def _within(self, gap: Gap, ranges: OffsetRanges) -> OffsetRanges:
+        inside = OffsetRanges()
+        for partition, offsets in ranges.items():
+            start, end = (self._offset(ends, partition[1]) for ends in (gap.starts, gap.ends))
+            inside[partition] = range(max(start, offsets.start), min(end, offsets.stop))
+        return inside
+
+    def _offset(self, ends: Ends, partition: int) -> int:
+        offset, note = ends.get(partition, (0, ""))
+        return offset if topic_id(note) == self._topic_id else 0
+
+
+def _exceeds(cluster: KafkaClient, ranges: OffsetRanges, records: int) -> bool:
+    """Whether the offsets hold more records. Transaction markers have offsets too."""
+    if sum(map(len, ranges.values())) <= records:
+        return False
+    return any(total > records for total in accumulate(chunk.count for chunk in chunks_in(cluster, ranges)))
+
+
+def _time_spans(cluster: KafkaClient, ranges: OffsetRanges, period: range) -> list[range]:
+    """Covers the timestamps that these offsets have within a period."""
+    times_ms = set[int]()
+    for chunk in chunks_in(cluster, ranges):
+        for group in chunk.groups(GROUP_RECORDS):
+            times_ms.update(time_ms for _, _, _, time_ms, _ in group if time_ms in period)
+        if len(times_ms) > RECORDS_MAX:
+            return [period]
+    return _spans(range(time_ms, time_ms + 1) for time_ms in times_ms)
+
+
+def _spans(periods: Iterable[range]) -> list[range]:
+    """At most two periods that cover all: each costs a scan, and a wrong clock must not extend one over the present."""
+    now_ms, spans = time.time() * 1000, list[range]()
+    for period in sorted(periods, key=lambda period: period.start):
+        if not spans or (spans[-1].start <= now_ms < period.start and spans[-1].stop <= period.start):
+            spans.append(period)
+        else:
+            spans[-1] = range(spans[-1].start, max(spans[-1].stop, period.stop))
+    return spans
