@@ -80,6 +80,7 @@ class Layout:
     HEALTH_HISTORY = "runtime/system/health"  # the health history of the last day
     SYSTEM_LOG = "runtime/system/log"  # its output; `log.1` is the older part
     SYSTEM_PID = "runtime/system/pid"  # its pid, its start time and the machine's boot id
+    ACCESS = "runtime/system/access.json"  # access grants, their credentials as digests, and revocations
     SYSTEM_SECRET = "runtime/system/secret"  # the signing key for run tokens
     INSTALLATION = "runtime/system/installation.json"  # the search paths of units, for dump commands
     SECRET_HISTORY = "runtime/system/secret-history"  # the secret values that runs have received, for redaction

@@ -11,12 +11,26 @@ from __future__ import annotations
 import json
 import socket
 from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from typing import Any
 
 from headworks.errors import Denied, Unavailable, from_dict
 from headworks.foundation import http_client, sockets
 
 SILENCE_S = 60.0  # streams send data more often than this, if only an empty line
+
+
+class Acting:
+    """The credential for which requests are sent, as set by `grant.py`. Empty for the platform's own user."""
+
+    process = ""
+    override: ContextVar[str] = ContextVar("credential")
+
+    @classmethod
+    def target(cls, target: str) -> str:
+        """Add the credential to a request target."""
+        credential = cls.override.get(cls.process)
+        return f"/as/{credential}{target}" if credential else target
 
 
 def connect(path: str, timeout_s: float) -> socket.socket:
@@ -43,6 +57,7 @@ def exchange(
     is_away: Callable[[], bool] = lambda: False,
 ) -> tuple[int, bytes]:
     """Return the response's status and body, or raise Unavailable. For `is_away`, see `http_client.exchange`."""
+    target = Acting.target(target)
     with connect(path, timeout_s) as connection:
         try:
             return http_client.exchange(connection, http_client.request(method, target, body), timeout_s, is_away)
@@ -57,7 +72,7 @@ def stream(path: str, target: str) -> Iterator[Any]:
     """Yield the objects of a JSON Lines stream. Raises Unavailable when the connection ends."""
     with connect(path, SILENCE_S) as connection, connection.makefile("rb") as file:
         try:
-            connection.sendall(http_client.request("GET", target))
+            connection.sendall(http_client.request("GET", Acting.target(target)))
             status, _ = http_client.read_head(file)
             if status != 200:
                 raise from_dict(json.loads(file.read()))
