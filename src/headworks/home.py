@@ -77,6 +77,9 @@ class Layout:
     SYSTEM_FOLDER = "runtime/system"  # the system process's journals
     EVENTS = "runtime/system/data"  # the event journal
     REQUESTS = "runtime/system/requests"  # the request journal
+    CHANGES = "runtime/system/changes"  # the journal of the changes that people have made
+    PENDING_CHANGES = "runtime/system/pending-changes"  # changes that are not in that journal yet; not backed up
+    NEXT_CONFIG_ORIGIN = "runtime/system/next-config.origin"  # the author and Git commit of `next-config`
     HEALTH_HISTORY = "runtime/system/health"  # the health history of the last day
     SYSTEM_LOG = "runtime/system/log"  # its output; `log.1` is the older part
     SYSTEM_PID = "runtime/system/pid"  # its pid, its start time and the machine's boot id
