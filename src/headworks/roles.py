@@ -36,3 +36,9 @@ def name_in_app(word: str, app: str) -> str:
 def outside_app(action: str, app: str) -> Denied:
     """The error for an action that may concern other apps."""
     return Denied(f"cannot {action}: your grant is limited to the app {app}", code="other_app")
+
+
+def grant_ended() -> Denied:
+    """The error for a credential that is not accepted."""
+    message = "cannot access the platform: your grant was revoked, has expired or is suspended"
+    return Denied(message, hint="ask an administrator to check `hw access ls`", code="grant_ended")

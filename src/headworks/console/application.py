@@ -145,7 +145,9 @@ class Application:
 
     async def read(self, http: Request) -> Response:
         """Proxy a read request to the platform."""
-        return await platform_calls.read(self._responses, self._secrets, http, await self._visitors.authenticate(http))
+        response = await platform_calls.read(self._responses, self._secrets, http, await self._visitors.identify(http))
+        await self._visitors.identify(http)  # a revocation during the request yields status 401
+        return response
 
     async def names(self, http: Request) -> Response:
         """Return the names of the matching units, including those on unreachable nodes."""
@@ -184,8 +186,8 @@ class Application:
 
     async def change(self, http: Request) -> Response:
         """Proxy a change to the platform."""
-        visitor = await self._authenticate_with_origin(http)
-        return await platform_calls.change(self._client, self._secrets, http, visitor)
+        _require_origin(http)
+        return await platform_calls.change(self._client, http, await self._visitors.identify(http))
 
     async def redrive(self, http: Request) -> Response:
         """Redrive the dead letters of a topic."""
@@ -231,9 +233,7 @@ class Application:
             self._tabs -= 1
 
     async def _authenticate_with_origin(self, http: HTTPConnection) -> Visitor:
-        """Browsers must send `Origin`, which the guard has checked, and programs a token."""
-        if "origin" not in http.headers and "authorization" not in http.headers:
-            raise Denied("cannot verify the origin of this request", code="bad_origin")
+        _require_origin(http)
         return await self._visitors.authenticate(http)
 
     async def _close_with_session(self, websocket: WebSocket) -> None:
@@ -260,6 +260,12 @@ class Application:
             "platform": shown_name(self._client.home),
             "host": socket.gethostname(),
         }
+
+
+def _require_origin(http: HTTPConnection) -> None:
+    """Browsers must send `Origin`, which the guard has checked, and programs a token."""
+    if "origin" not in http.headers and "authorization" not in http.headers:
+        raise Denied("cannot verify the origin of this request", code="bad_origin")
 
 
 def _with_error_responses(handler: Handler) -> Handler:

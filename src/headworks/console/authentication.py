@@ -2,13 +2,12 @@
 
 Browsers send a session cookie, and programs a token (`Authorization: Bearer …`). A configured reverse proxy passes its
 user in a header, which is ignored from any other address. The system process stores all sessions and tokens
-(`system/processes/console_access.py`). They are cached here briefly, and for as long as it is unavailable.
+(`system/access/`). They are cached here until a grant changes.
 """
 
 from __future__ import annotations
 
 import asyncio
-import time
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import NamedTuple
@@ -17,12 +16,14 @@ from zlib import crc32
 from starlette.requests import HTTPConnection
 
 from headworks.client import Client
+from headworks.client.grant import GrantHolder, grants_revision, proxy_user, query_holder, stored_holder
 from headworks.console.error_responses import LOG_IN
 from headworks.console.settings import Proxy, Settings
-from headworks.errors import Denied, NotFound, Unavailable
+from headworks.errors import Denied, Unavailable
 from headworks.foundation.redact import digest_of
+from headworks.roles import includes, outside_app
 
-FRESH_S = 5.0  # longest time for which a revoked session or token is still accepted
+CHECK_S = 1.0  # how often an open connection checks its credential
 CACHE_ENTRIES_MAX = 2000
 
 
@@ -30,12 +31,14 @@ class Visitor(NamedTuple):
     """An authenticated user."""
 
     name: str
-    role: str  # viewer or operator
+    role: str
+    credential: str = "none"
+    app: str = ""
 
     @property
     def may_change(self) -> bool:
-        """Whether this is an operator."""
-        return self.role == "operator"
+        """Whether this user has the permissions of an operator."""
+        return includes(self.role, "operator")
 
 
 class Visitors:
@@ -44,12 +47,19 @@ class Visitors:
     def __init__(self, client: Client, settings: Settings) -> None:
         self._client, self._proxy = client, settings.proxy
         self._cookie_seed = crc32(bytes(client.home) + settings.public_host.encode())
-        self._cache: dict[str, tuple[float, Visitor]] = {}  # by digest, with the time of the lookup
+        self._cache: dict[str, tuple[object, GrantHolder]] = {}  # by digest, with the revision of the grants
 
     async def authenticate(self, http: HTTPConnection) -> Visitor:
+        """Like `identify`, for data that the console serves itself, which covers all apps."""
+        visitor = await self.identify(http)
+        if visitor.app:
+            raise outside_app("use this part of the console", visitor.app)
+        return visitor
+
+    async def identify(self, http: HTTPConnection) -> Visitor:
         """Return the visitor. Raises Denied for an unknown one, or Unavailable if the platform cannot be queried."""
-        if (proxy_user := _proxy_user(self._proxy, http)) is not None:
-            return proxy_user
+        if (visitor := _proxy_user(self._proxy, http)) is not None:
+            return visitor
         scheme, _, token = http.headers.get("authorization", "").partition(" ")
         if scheme.lower() == "bearer" and token.strip():
             with suppress(Denied):  # an authenticating proxy may add its own token
@@ -62,7 +72,7 @@ class Visitors:
         """Wait until the session or token of an open connection is no longer valid."""
         with suppress(Denied):
             while True:
-                await asyncio.sleep(FRESH_S)
+                await asyncio.sleep(CHECK_S)
                 try:
                     await self.authenticate(http)
                 except Unavailable:
@@ -84,23 +94,22 @@ class Visitors:
         self._cache.pop(digest_of(secret), None)
 
     async def _find(self, digest: str) -> Visitor:
-        checked_at, visitor = self._cache.get(digest, (0.0, None))
-        if visitor is not None and time.monotonic() - checked_at < FRESH_S:
-            return visitor
-        try:
-            grant = await asyncio.to_thread(self._client.call, "GET", f"/v1/console/sessions/{digest}")
-        except NotFound:
-            self._cache.pop(digest, None)
-            raise _not_logged_in() from None
-        except Unavailable:
-            if visitor is not None:
-                return visitor
-            raise
-        if len(self._cache) >= CACHE_ENTRIES_MAX:
-            self._cache.pop(next(iter(self._cache)))
-        visitor = Visitor(grant["name"], grant["role"])
-        self._cache[digest] = time.monotonic(), visitor
-        return visitor
+        revision = grants_revision(self._client.home)
+        cached_revision, holder = self._cache.get(digest, (None, None))
+        if holder is None or holder.is_expired or cached_revision != revision:
+            try:
+                holder = await asyncio.to_thread(self._look_up, digest, was_valid=holder is not None)
+            except Denied:
+                self._cache.pop(digest, None)
+                raise _not_logged_in() from None
+            if len(self._cache) >= CACHE_ENTRIES_MAX:
+                self._cache.pop(next(iter(self._cache)))
+            self._cache[digest] = revision, holder
+        return Visitor(holder.name, holder.role, digest, holder.app)
+
+    def _look_up(self, digest: str, *, was_valid: bool) -> GrantHolder:
+        """Users who are logged in stay so during an outage of the system process."""
+        return (stored_holder if was_valid else query_holder)(self._client.home, digest)
 
 
 def _not_logged_in() -> Denied:
@@ -118,7 +127,8 @@ def _proxy_user(proxy: Proxy | None, http: HTTPConnection) -> Visitor | None:
         return None
     groups = {group.strip() for group in _header(http, proxy.groups_header).replace(";", ",").split(",")}
     is_operator = not {name, *groups}.isdisjoint(proxy.operators)
-    return Visitor(name[:100], "operator" if is_operator else "viewer")
+    role = "operator" if is_operator else "viewer"
+    return Visitor(name[:100], role, proxy_user(name[:100], role))
 
 
 def _address(text: str) -> str:

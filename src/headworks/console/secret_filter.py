@@ -9,7 +9,7 @@ import msgspec
 from headworks.client import Client
 from headworks.client.store_file import stored_units
 from headworks.config.known_secrets import KnownSecrets
-from headworks.foundation.redact import Redactor, mask_variables
+from headworks.foundation.redact import Redactor
 
 
 class SecretFilter:
@@ -35,8 +35,3 @@ class SecretFilter:
         if not self._redactor.has_known(body.decode("utf-8", "replace")):
             return body
         return msgspec.json.encode(self._redactor.cleaned(msgspec.json.decode(body)))
-
-    def unit(self, body: bytes, *, is_viewer: bool) -> bytes:
-        """Redact a response that contains a unit's spec. Viewers get the names of its variables, but no values."""
-        unit = self._redactor.cleaned(msgspec.json.decode(body), settings=True)
-        return msgspec.json.encode(mask_variables(unit) if is_viewer else unit)

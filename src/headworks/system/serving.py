@@ -14,6 +14,8 @@ from pathlib import Path
 from msgspec.structs import asdict
 
 from headworks.config.known_secrets import KnownSecrets
+from headworks.system.access.propagation import GrantPropagation
+from headworks.system.access.registry import GrantRegistry
 from headworks.system.api.application import application, for_nodes
 from headworks.system.api.context import ApiContext
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
@@ -57,6 +59,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
     notifier = Notifier(context, secrets)
     return ApiContext(
         **asdict(context),
+        access=GrantPropagation(context, GrantRegistry(home)),
         damage=damage,
         health=health,
         survey=survey,
@@ -83,6 +86,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         alerts.wake()
         alerts.replication.wake.set()
         context.distribution.wake.set()
+        context.access.wake.set()
         context.replicas.wake.set()
         context.notifier.cluster.wake.set()
 
@@ -93,6 +97,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
     closing.callback(start_task(asyncio.to_thread(context.secrets.record_configured)).cancel)
     health = context.health
     for work in (
+        context.access.follow(),
         context.disk.follow(),
         run_housekeeping(Path(context.home), context.controller),
         ReserveKeeper(Path(context.home), context.controller).run(),

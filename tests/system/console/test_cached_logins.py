@@ -27,15 +27,15 @@ async def check_cache(here: Site, patch: pytest.MonkeyPatch) -> None:
         client.call("POST", "/v1/console/access", {"name": name, "role": role})["secret"]
         for name, role in (("alice", "operator"), ("bob", "viewer"))
     )
-    patch.setattr(authentication, "FRESH_S", 600)
     assert (await visitors.authenticate(request_with(alice))).may_change
     assert not (await visitors.authenticate(request_with(bob))).may_change
     with pytest.raises(Denied):
         await visitors.authenticate(request_with(alice, "Basic"))
 
     client.call("DELETE", "/v1/console/access/alice")
-    assert (await visitors.authenticate(request_with(alice))).name == "alice"
-    patch.setattr(authentication, "FRESH_S", 0.01)
+    with pytest.raises(Denied):
+        await visitors.authenticate(request_with(alice))
+    patch.setattr(authentication, "CHECK_S", 0.01)
     connection = asyncio.create_task(visitors.until_ended(request_with(bob)))
     async with asyncio.timeout(60):
         await visitors.until_ended(request_with(alice))

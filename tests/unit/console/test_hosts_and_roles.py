@@ -9,7 +9,7 @@ import pytest
 from starlette.requests import Request
 
 from headworks.client import Client
-from headworks.console.authentication import Visitor, Visitors
+from headworks.console.authentication import Visitors
 from headworks.console.guard import OwnHosts
 from headworks.console.settings import Proxy, Settings
 from headworks.errors import Denied
@@ -48,7 +48,7 @@ def test_users_of_a_proxy_only_look_unless_they_are_named(tmp_path: Path, user: 
     visitors = Visitors(Client(tmp_path), Settings(proxy=Proxy(("127.0.0.1",), operators=("alice", "ops"))))
     headers = [(b"x-forwarded-user", user.encode()), (b"x-forwarded-groups", groups.encode())]
     http = Request({"type": "http", "headers": headers, "client": ("127.0.0.1", 40000)})
-    assert asyncio.run(visitors.authenticate(http)) == Visitor(user, role)
+    assert asyncio.run(visitors.authenticate(http))[:2] == (user, role)
 
 
 @pytest.mark.parametrize("client", [("127.0.0.2", 40000), ("::ffff:192.0.2.7", 40000), ("::1", 40000), None])

@@ -23,7 +23,7 @@ def test_the_tables_are_those_of_the_code(page: str, table: object) -> None:
 
 def test_every_call_is_described() -> None:
     app = application.application(None)  # type: ignore[arg-type]
-    routes = [route for route in app.app.routes if isinstance(route, Route)]
+    routes = [route for route in app.app.app.routes if isinstance(route, Route)]
     served = {
         (method.lower(), re.sub(":[a-z]+}", "}", route.path))
         for route in routes

@@ -45,18 +45,22 @@ function setResult(line, result) {
 
 const newId = () => `console-${Array.from(crypto.getRandomValues(new Uint8Array(8)), (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 
-/** Why actions are currently disabled; empty if they are not. */
-function obstacle() {
+const RESPONSES = /^hw alert (ack|silence|unsilence)\b/;
+
+/** Why the action with this command line is currently disabled; empty if it is not. */
+function obstacle(line) {
   if (isLost()) return "The connection to the console is lost.";
   if (known.away) return "The platform is not responding.";
-  return known.me?.role === "operator" ? "" : "You have read-only access. Log in as an operator to make changes.";
+  const role = known.me?.role;
+  if (role === "operator" || role === "admin") return "";
+  if (role === "responder") return RESPONSES.test(line) ? "" : "You can only acknowledge and silence alerts.";
+  return "You have read-only access. Log in as an operator to make changes.";
 }
 
 /** Update all action buttons after the connection state has changed. */
 export function updateButtons() {
-  const common = obstacle();
   for (const button of document.querySelectorAll("button[data-action]")) {
-    const reason = common || button.dataset.refused;
+    const reason = obstacle(button.dataset.action) || button.dataset.refused;
     button.disabled = Boolean(reason);
     button.title = reason || button.dataset.action;
   }
@@ -64,7 +68,7 @@ export function updateButtons() {
 
 /** An action button. `line` is the equivalent command, and `refused` the reason why the platform would reject it. */
 export function button(label, line, press, { refused = "", ...more } = {}) {
-  const reason = obstacle() || refused;
+  const reason = obstacle(line) || refused;
   const { word, kind } = results.get(line) ?? {};
   return h("button", { type: "button", "data-action": line, "data-result": word, "data-kind": kind, "data-refused": refused || null, title: reason || line, disabled: Boolean(reason), ...more,
     onclick: (event) => { pressed = line; press(event); } }, label);

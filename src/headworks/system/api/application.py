@@ -2,7 +2,8 @@
 
 Reads are served from the last committed state. A change creates a *request*, which is committed before the response is
 sent and can be tracked by its ID. Only the platform's user and root have access, as identified by their peer
-credentials. Other nodes authenticate with certificates and can reach a subset (`for_nodes`).
+credentials. They may act for a grant (`access/`). Other nodes authenticate with certificates and can reach a subset
+(`for_nodes`).
 
 Each module in this package is named after a resource and declares its endpoints (`endpoints.py`): `GET /v1/units` is in
 `supervision/units.py`, and the unit-facing `GET /v1/self/values` is in `data/values.py`. `transport/server.py` serves
@@ -24,6 +25,8 @@ from headworks.foundation.http_client import has_two_lengths
 from headworks.foundation.http_server import error_response, json_response
 from headworks.nodes.calls import NO_MEMBER, STORE_PATH, TUNNEL_PATH
 from headworks.nodes.identity import edge_denied
+from headworks.system.api.access import enforcement
+from headworks.system.api.access.gate import GrantGate
 from headworks.system.api.cluster import served_store
 from headworks.system.api.context import ApiContext
 from headworks.system.api.data import channel
@@ -40,17 +43,23 @@ def application(context: ApiContext) -> Any:
     routes: list[Any] = [
         Route(declared.path, _route(context, declared), methods=[declared.method]) for declared in ENDPOINTS
     ]
+    for_grants = Starlette(routes=list(routes), exception_handlers={404: _no_such_page, 405: _no_such_page})
+    for_grants.router.redirect_slashes = False  # a redirect would drop the credential
     routes.append(WebSocketRoute("/v1/live", live.endpoint(context)))
     routes.append(WebSocketRoute("/v1/self/channel", channel.endpoint(context)))
-    return _Guard(Starlette(routes=routes, exception_handlers={404: _no_such_page, 405: _no_such_page}))
+    for_owner = Starlette(routes=routes, exception_handlers={404: _no_such_page, 405: _no_such_page})
+    return _Guard(GrantGate(context, for_owner, for_grants))
 
 
 def _route(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitable[Response]]:
+    async def handle(http: Http) -> Any:
+        if is_for_units(declared.path):
+            unit_of(context, http)
+        return await all_nodes.answer(context, declared, http)
+
     async def route(http: Http) -> Response:
         try:
-            if is_for_units(declared.path):
-                unit_of(context, http)
-            response = await all_nodes.answer(context, declared, http)
+            response = await enforcement.answer(context, declared, http, handle)
         except Error as error:
             return error_response(error)
         return response if isinstance(response, Response) else json_response(response, declared.status)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from headworks import names
 from headworks.config.known_secrets import KnownSecrets
+from headworks.system.access.propagation import GrantPropagation
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.context import SystemContext
 from headworks.system.health.alerts import AlertWatch
@@ -23,6 +24,7 @@ from headworks.system.views.snapshot import Snapshot
 class ApiContext(SystemContext, frozen=True):
     """`SystemContext` plus the observers."""
 
+    access: GrantPropagation
     damage: DamageScan
     health: HealthMonitor
     survey: ConditionSurvey

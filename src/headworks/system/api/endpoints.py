@@ -40,10 +40,16 @@ class Endpoint(Struct, frozen=True):
     status: int
     roles: tuple[Role, ...] = ()  # a grant needs one of these; if empty, all grants are refused
     ssh_only: bool = False  # not exposed through the console
+    admin_console: bool = False  # exposed through the console although it needs the role admin
     nodes: bool = False  # other nodes of the platform may call it
     edges: bool = False  # edge nodes may call it; the handler checks their grant
     guests: bool = False  # machines that are joining may call it
     anywhere: bool = False  # `node=` and names with `@` route to other nodes; see `forwarding/all_nodes.py`
+
+    @property
+    def is_in_console(self) -> bool:
+        """Whether tokens and browser sessions can reach it."""
+        return self.admin_console or (not self.ssh_only and any(role != "admin" for role in self.roles))
 
     @property
     def summary(self) -> str:

@@ -12,6 +12,7 @@ from starlette.requests import ClientDisconnect, HTTPConnection
 
 from headworks.errors import Refused
 from headworks.nodes.calls import ON_BEHALF_HEADER
+from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http
 from headworks.system.unit_data.unit_data import CallingRun
@@ -95,7 +96,9 @@ def calling_edge(connection: HTTPConnection) -> str | None:
 
 
 async def caller_of(http: Http) -> str:
-    """Return the caller's name for the history: a user name, `uid 1234`, or `ann@edge-1` for another node's user."""
+    """Return the caller's name for the history: a grant, a user, `uid 1234`, or `ann@edge-1` from another node."""
+    if (caller := grant_of(http)) is not None:
+        return caller.label
     if http.client is None:
         return "nobody"
     if (node := calling_node(http)) is not None:

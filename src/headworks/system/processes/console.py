@@ -2,7 +2,7 @@
 
 It runs if `console:` is configured, or once `hw console` has requested it. Like any other client, it uses only the API.
 
-Read next: `own_process.py` (supervision), `headworks/console/` (the process), `console_access.py` (authentication).
+Read next: `own_process.py` (supervision), `headworks/console/` (the process), `system/access/` (authentication).
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from headworks.host import installed_code
 from headworks.model.specs import ConsoleSpec
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
-from headworks.system.processes.console_access import ConsoleAccess
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 
 GRACE_S = 3.0
@@ -31,7 +30,6 @@ class Console:
         self._home, self._controller = home, controller
         self._directory = Path(home) / Layout.CONSOLE_FOLDER
         self._is_requested: bool | None = None  # requested by a user; None: unknown since this process started
-        self.access = ConsoleAccess(Path(home))
         self.process = OwnProcess(boot_connection, "@console", self._wanted)
         controller.on_commit.append(self.process.on_commit)
 

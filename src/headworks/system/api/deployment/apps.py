@@ -151,7 +151,7 @@ async def releases(context: ApiContext, http: Http) -> Releases:
     return Releases(app, [*(shape for shape in local if shape.number not in shared), *shared.values()])
 
 
-@endpoint("GET", "/v1/apps/{app}/installation", role="deployer", ssh_only=True, query=("release",))
+@endpoint("GET", "/v1/apps/{app}/installation", role="admin", query=("release",))
 async def installation(context: ApiContext, http: Http) -> Installation:
     """Return the source name and variables of an app's current release, or of the latest release with a given name."""
     app, name, state = http.path_params["app"], http.query_params.get("release"), context.controller.state

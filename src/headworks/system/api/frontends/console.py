@@ -6,14 +6,18 @@ The console process resolves cookies and tokens through these endpoints, so it n
 from __future__ import annotations
 
 import asyncio
+from typing import Literal
 
 import msgspec
 
-from headworks.errors import Refused, Unavailable
+from headworks.errors import Denied, NotFound, Refused, Unavailable
+from headworks.foundation.redact import digest_of
+from headworks.model.grants import AccessGrant, Credential, role_of
+from headworks.roles import grant_ended
+from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, caller_of
-from headworks.system.processes.console_access import Grant, Role
 
 BODY_BYTES_MAX = 4096
 
@@ -31,7 +35,7 @@ class ConsoleState(msgspec.Struct, frozen=True):
 class NewAccess(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Body of POST /v1/console/access. Creates a token if `name` is set, otherwise a login link."""
 
-    role: Role = "operator"
+    role: Literal["viewer", "operator"] = "operator"
     name: str = ""
 
 
@@ -39,7 +43,7 @@ class Access(msgspec.Struct, frozen=True):
     """A token or a session. `until_at` is 0 if it does not expire."""
 
     name: str
-    role: Role
+    role: str
     kind: str
     since_at: float
     until_at: float
@@ -75,8 +79,20 @@ def _state(context: ApiContext, problem: str) -> ConsoleState:
     return ConsoleState(console.state, console.url(), console.configured is not None, problem)
 
 
-def _shape(grant: Grant) -> Access:
-    return Access(grant.name, grant.role, grant.kind, grant.since_at, grant.until_at)
+def _shape(grant: AccessGrant, credential: Credential) -> Access:
+    return Access(grant.name, role_of(grant, credential), credential.kind, credential.since_at, credential.until_at)
+
+
+def _given(context: ApiContext, secret: str, url: str = "") -> GivenAccess:
+    state = context.access.registry.state
+    credential = state.credentials[digest_of(secret)]
+    return GivenAccess(secret, _shape(state.grants[credential.grant], credential), url)
+
+
+def login_link(context: ApiContext, secret: str) -> GivenAccess:
+    """Build the response for a new link."""
+    url = context.console.url()
+    return _given(context, secret, f"{url}#/login/{secret}" if url else "")
 
 
 @endpoint("GET", "/v1/console", role="viewer")
@@ -107,42 +123,62 @@ async def stop(context: ApiContext, http: Http) -> ConsoleState:
 @endpoint("GET", "/v1/console/access", role="admin")
 async def access(context: ApiContext, http: Http) -> AccessList:
     """List console tokens and open sessions, without secrets."""
-    grants = context.console.access.grants.values()
-    return AccessList([_shape(grant) for grant in grants if grant.kind != "link"])
+    return AccessList([_shape(*match) for match in context.access.registry.accepted("token", "session")])
 
 
 @endpoint("POST", "/v1/console/access", role="viewer", ssh_only=True, body=NewAccess)
 async def give_access(context: ApiContext, http: Http) -> GivenAccess:
-    """Create a console login link or token."""
+    """Create a console login link or token.
+
+    If the caller has a grant, the link belongs to that grant and has its role, unless `role` is viewer.
+    """
     body, by = await body_of(http, NewAccess, BODY_BYTES_MAX), await caller_of(http)
-    grants = context.console.access
-    secret, grant = grants.token(body.name, body.role) if body.name else grants.link(by, body.role)
-    url = context.console.url()
-    return GivenAccess(secret, _shape(grant), f"{url}#/login/{secret}" if url and not body.name else url)
+    registry, caller = context.access.registry, grant_of(http)
+    if body.name:
+        if caller is not None and caller.role != "admin":
+            raise Denied(f"cannot create a token: {caller.name} has the role {caller.role}", code="role")
+        return _given(context, registry.console_token(body.name, body.role), context.console.url())
+    if caller is None or not caller.credential:
+        return login_link(context, registry.console_link(by, body.role))
+    if (match := registry.lookup(caller.credential)) is None:
+        raise grant_ended()
+    return login_link(context, registry.link(match[0], read_only=body.role == "viewer", parent=caller.credential))
 
 
 @endpoint("DELETE", "/v1/console/access/{name}", role="admin")
 async def remove_access(context: ApiContext, http: Http) -> AccessList:
     """Revoke a console token and end its sessions."""
-    context.console.access.remove(http.path_params["name"])
+    name, registry = http.path_params["name"], context.access.registry
+    grants = [grant for grant, _ in registry.accepted("token") if grant.name == name and grant.server]
+    if not grants:
+        hint = "list tokens with `hw console tokens`; revoke sessions and other grants with `hw access rm`"
+        raise NotFound(f"cannot find the token {name!r}", hint=hint)
+    registry.revoke(grants)
     return await access(context, http)
 
 
 @endpoint("POST", "/v1/console/sessions", role="admin", body=Secret)
 async def log_in(context: ApiContext, http: Http) -> GivenAccess:
     """Open a console session with a login link or token."""
-    secret, grant = context.console.access.log_in((await body_of(http, Secret, BODY_BYTES_MAX)).secret)
-    return GivenAccess(secret, _shape(grant))
+    body = await body_of(http, Secret, BODY_BYTES_MAX)
+    return _given(context, context.access.registry.log_in(body.secret))
 
 
 @endpoint("GET", "/v1/console/sessions/{digest}", role="admin")
 async def session(context: ApiContext, http: Http) -> Access:
     """Look up the owner of a session or token by the SHA-256 `digest` of its secret."""
-    return _shape(context.console.access.find(http.path_params["digest"]))
+    match = context.access.registry.lookup(http.path_params["digest"])
+    # The console of 0.3.0 uses this endpoint, and would ignore a grant's app.
+    if match is None or match[1].kind not in ("token", "session") or match[0].app:
+        raise NotFound("cannot find this session", code="no_such_session")
+    return _shape(*match)
 
 
 @endpoint("DELETE", "/v1/console/sessions/{digest}", role="admin")
 async def log_out(context: ApiContext, http: Http) -> AccessList:
     """End a console session."""
-    context.console.access.log_out(http.path_params["digest"])
+    registry = context.access.registry
+    registry.revoke(
+        [session for session in registry.credentials("session") if session.id == http.path_params["digest"]]
+    )
     return await access(context, http)

@@ -1,0 +1,168 @@
+"""`hw access`: grants, lists and revokes access to the platform."""
+
+from __future__ import annotations
+
+import time
+from typing import BinaryIO
+from urllib.parse import quote
+
+import click
+
+from headworks.cli.commands.console import START_TIMEOUT_S
+from headworks.cli.context import CliContext
+from headworks.cli.options import output_options
+from headworks.cli.text import Display, age, columns
+from headworks.client import ANY_BYTES, CHANGE_S
+from headworks.client.responses import GivenAccess, GrantList
+from headworks.errors import Unavailable
+from headworks.foundation.durations import duration
+from headworks.roles import INCLUDED_ROLES
+
+
+@click.group()
+def access() -> None:
+    """Grant and revoke access for people and programs."""
+
+
+def _lifetime(_: click.Context, __: click.Parameter, text: str) -> float | None:
+    if text == "never":
+        return None
+    try:
+        seconds = duration(text)
+    except ValueError:
+        seconds = 0.0
+    if seconds <= 0:
+        raise click.BadParameter("use a duration such as 12h or 90d, or `never`")
+    return seconds
+
+
+@access.command()
+@click.argument("name")
+@click.option("--role", type=click.Choice(list(INCLUDED_ROLES)), required=True, help="The role to grant.")
+@click.option("--app", metavar="APP", help="Limit the grant to this app. Required for a deployer.")
+@click.option("--key", "keys", type=click.File("rb"), multiple=True, help="An SSH public key. Repeatable.")
+@click.option("--token", is_flag=True, help="Create a token for the console and its API, and print it once.")
+@click.option(
+    "--expires", metavar="DURATION", default="never", callback=_lifetime, help="Lifetime, such as 90d. Default: never."
+)
+@output_options
+@click.pass_obj
+def add(
+    cli: CliContext,
+    *,
+    name: str,
+    role: str,
+    app: str | None,
+    keys: tuple[BinaryIO, ...],
+    token: bool,
+    expires: float | None,
+) -> None:
+    """Grant a role to a person or program.
+
+    A key can run the role's hw commands over SSH, but gets no shell. For a login in a browser, follow with `hw access
+    link NAME`. Changes made with the grant are recorded under NAME.
+    """
+    from headworks.host.authorized_keys import KEY_CHARS_MAX, parse_public_key
+
+    public_keys = [parse_public_key(file.read(KEY_CHARS_MAX + 1).decode(errors="replace")) for file in keys]
+    body = {"name": name, "role": role, "app": app, "expires_s": expires, "keys": public_keys, "token": token}
+    response = cli.client().fetch(GrantList, "POST", "/v1/access", body, timeout_s=CHANGE_S)
+    if token:
+        cli.show(response, lambda data, _: [data["token"]], lambda data: [data["token"]])
+    else:
+        cli.show(response, _table, _names)
+    if not token and not keys:
+        cli.message(f"create a login link with `hw access link {name}`", "dim")
+    _warn(cli, response)
+
+
+@access.command()
+@output_options
+@click.pass_obj
+def ls(cli: CliContext) -> None:
+    """List grants with their keys, tokens, links and sessions."""
+    response = cli.client().fetch(GrantList, "GET", "/v1/access", timeout_s=CHANGE_S)
+    cli.show(response, _table, _names)
+    _warn(cli, response)
+
+
+@access.command()
+@click.argument("name")
+@output_options
+@click.pass_obj
+def rm(cli: CliContext, name: str) -> None:
+    """Revoke a grant, or one key, token or session.
+
+    NAME is a name or an ID from `hw access ls`. Open sessions and commands end immediately. The command fails if a
+    server has not confirmed the revocation; that server receives it when it reconnects.
+    """
+    response = cli.client().fetch(GrantList, "POST", f"{_path(name)}/revoke", timeout_s=CHANGE_S)
+    if servers := [server["node"] for server in response["unconfirmed"]]:
+        _warn(cli, response)
+        raise Unavailable(
+            f"cannot confirm the revocation on {', '.join(servers)}, which may still accept {name}",
+            hint="it is in effect on all other servers, and is retried automatically; check with `hw access ls`",
+            code="unconfirmed",
+        )
+    cli.show(response, lambda *_: [f"revoked {name}"], lambda _: [name])
+
+
+@access.command()
+@click.argument("name")
+@output_options
+@click.pass_obj
+def link(cli: CliContext, name: str) -> None:
+    """Print a console login link for a grant.
+
+    The link is single-use and expires after 10 minutes.
+    """
+    client = cli.client()
+    client.call("POST", "/v1/console", timeout_s=START_TIMEOUT_S)
+    response = client.fetch(GivenAccess, "POST", f"{_path(name)}/link")
+    cli.show(response, lambda data, _: [data["url"]], lambda data: [data["url"]])
+
+
+@access.command()
+@output_options
+@click.pass_obj
+def resume(cli: CliContext) -> None:
+    """Accept the grants that were restored from a backup.
+
+    First remove those that were revoked after the backup was made.
+    """
+    response = cli.client().fetch(GrantList, "POST", "/v1/access/resume", timeout_s=CHANGE_S)
+    cli.show(response, _table, _names)
+    _warn(cli, response)
+
+
+def _path(name: str) -> str:
+    return f"/v1/access/{quote(name, safe='', errors=ANY_BYTES)}"
+
+
+def _warn(cli: CliContext, response: GrantList) -> None:
+    for server in response["unconfirmed"]:
+        cli.message(f"{server['node']} has not confirmed the latest change: {server['reason']}", "yellow")
+
+
+def _names(response: GrantList) -> list[str]:
+    return list(dict.fromkeys(grant["name"] for grant in response["grants"]))
+
+
+def _table(response: GrantList, display: Display) -> list[str]:
+    rows = []
+    for grant in response["grants"]:
+        holder = [grant["name"], grant["role"], grant["app"] or "-"]
+        status = "suspended" if grant["suspended"] else ""
+        for credential in grant["credentials"]:
+            note = status or (credential["fingerprint"] if credential["here"] else "on another server")
+            times = age(credential["since_at"], display), _expiry(credential["until_at"])
+            rows.append([*holder, credential["kind"], credential["id"], *times, note])
+        if not grant["credentials"]:
+            rows.append([*holder, "-", "-", age(grant["since_at"], display), _expiry(grant["until_at"]), status])
+    if not rows:
+        return ["no grants; create one with `hw access add`"]
+    return columns(["NAME", "ROLE", "APP", "KIND", "ID", "AGE", "EXPIRES", "NOTE"], rows, display)
+
+
+def _expiry(until_at: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M", time.localtime(until_at)) if until_at else "never"
