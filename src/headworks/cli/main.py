@@ -37,6 +37,7 @@ COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
         "down": ("down", "Stop all units and shut down the platform."),
         "ls": ("ls", "List your platforms on this machine."),
         "console": ("console", "Open the web console."),
+        "access": ("access", "Grant and revoke access for people and programs."),
         "top": ("top", "Monitor the platform in a live terminal view."),
         "session": ("sessions", "Open an interactive shell with timers and triggers."),
         "sessions": ("sessions", "List interactive sessions."),
