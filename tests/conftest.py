@@ -43,6 +43,7 @@ def pytest_configure() -> None:
         raise pytest.UsageError(f"{text}\nhint: run them on a machine that boot.sh has not set up; no test has run")
     for name in [name for name in os.environ if name.startswith(CALLERS_VARIABLES)]:
         del os.environ[name]
+    os.environ["HEADWORKS_AUTHORIZED_KEYS"] = f"{os.devnull}/authorized_keys"  # never the caller's ~/.ssh
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:

@@ -71,6 +71,7 @@ class Site:
         """What the commands get: a home of this test, and nothing of the caller's settings."""
         kept = {name: os.environ[name] for name in ("PATH", "LANG") if name in os.environ}
         kept["HEADWORKS_PACKAGES"] = str(conda.CHANNEL)
+        kept["HEADWORKS_AUTHORIZED_KEYS"] = str(self.root / "authorized_keys")
         return {**kept, "HOME": str(self.root), "HEADWORKS_HOME": str(self.home), **more}
 
     def write(self, text: str, name: str = "platform.yaml") -> Path:

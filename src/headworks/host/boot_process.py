@@ -31,7 +31,7 @@ from headworks.home import Layout
 from headworks.host.boot_client_blocking import send_request
 from headworks.host.processes import all_pids, arguments, is_running, running_pid, stat
 
-PRESERVED_ENVIRONMENT = ("PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR")
+PRESERVED_ENVIRONMENT = ("PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR", "HEADWORKS_AUTHORIZED_KEYS")
 START_TIMEOUT_S = 90.0  # allows for a busy disk; a failed start is detected much earlier
 HELLO_S = 5.0
 STRAY_STOP_TIMEOUT_S = 60.0  # to shut down a boot whose home was moved or removed
