@@ -23,6 +23,7 @@ from headworks.errors import Corrupt, Unavailable
 if TYPE_CHECKING:
     from asyncio import StreamReader
 
+ORIGIN_HEADER = "headworks-origin"  # see `client/change_origin.py`
 RESPONSE_BYTES_MAX = 1 << 30
 HEAD_BYTES_MAX = LINE_BYTES_MAX = 1 << 16
 PART_BYTES = 1 << 18
@@ -39,10 +40,12 @@ def with_query(path: str, query: Mapping[str, Any]) -> str:
     return f"{path}?{urlencode(parameters, doseq=True, errors='surrogateescape')}" if parameters else path
 
 
-def request(method: str, target: str, body: bytes = b"", token: str = "") -> bytes:
+def request(method: str, target: str, body: bytes = b"", token: str = "", origin: str = "") -> bytes:
     """Encode a request. Units and sessions authenticate with `token`."""
     authorization = {"Authorization": f"Bearer {token}"} if token else {}
     fields = {"Host": "headworks", "Connection": "close", "Content-Length": len(body), **authorization}
+    if origin:
+        fields[ORIGIN_HEADER] = origin
     return request_head(method, target, fields) + body
 
 
