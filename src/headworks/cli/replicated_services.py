@@ -33,8 +33,18 @@ def planned_replicas(cli: CliContext, loaded: Loaded) -> list[Answer]:
             before = old.members if old else ()
             added = [member.node for member in new.members if member not in before]
             removed = [member.node for member in before if member not in new.members]
-            changes.append({"service": name, "step": "change" if old else "create", "add": added, "remove": removed})
+            change = {"service": name, "step": "change" if old else "create", "add": added, "remove": removed}
+            changes.append({**change, "settings": _changed_settings(cli, old, new)})
     return changes
+
+
+def _changed_settings(cli: CliContext, old: Definition | None, new: Definition) -> list[Answer]:
+    import msgspec
+
+    from headworks.config.differences.compare import changed_definition
+    from headworks.config.known_secrets import load_redactor
+
+    return list(msgspec.to_builtins(changed_definition(old, new, load_redactor(cli.home))))
 
 
 def with_replica_token(planned: Plan, loaded: Loaded) -> Plan:

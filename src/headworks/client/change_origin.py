@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
-ORIGIN_HEADER = "headworks-origin"
+USER_VARIABLE = "HEADWORKS_USER"  # the person for whom a program runs `hw`
 REVISION_VARIABLE = "HEADWORKS_REVISION"  # `git_revision` as JSON, for files that were copied out of their repository
 FILES_MAX = 20
 HEADER_CHARS_MAX = 6000
@@ -68,13 +68,14 @@ def note_commit(commit: str) -> None:
 
 def origin() -> dict[str, Any]:
     """The fields of `model.changes.Origin` that have a value."""
-    fields = {"user": os.environ.get("SUDO_USER"), "run": os.environ.get("HEADWORKS_RUN"), "git": dict(_source)}
+    user = os.environ.get(USER_VARIABLE) or os.environ.get("SUDO_USER", "")
+    fields = {"user": user[:100], "run": os.environ.get("HEADWORKS_RUN"), "git": dict(_source)}
     return {name: value for name, value in fields.items() if value}
 
 
-def origin_headers() -> dict[str, str]:
+def origin_header() -> str:
     """The header for a request that changes something. File names are omitted if they do not fit."""
     fields = origin()
     if len(quote(json.dumps(fields))) > HEADER_CHARS_MAX:
         fields["git"] = {"commit": str(_source.get("commit", ""))[:64], "dirty": bool(_source.get("dirty"))}
-    return {ORIGIN_HEADER: quote(json.dumps(fields))} if fields else {}
+    return quote(json.dumps(fields)) if fields else ""

@@ -12,6 +12,8 @@
 The first matching rule applies. A plan's token identifies both configurations, so applying the plan after either has
 changed is a conflict.
 
+Reasons are summaries; `differences/` lists every setting in full.
+
 Read next: `reading/variables.py`, which explains why a changed variable appears here as a changed command.
 """
 
@@ -25,6 +27,16 @@ from typing import Any, Literal
 
 import msgspec
 
+from headworks.config.differences.compare import (
+    NOT_COMPARED,
+    TASK_RESTART,
+    changed_settings,
+    involves_secrets,
+    renamed_units,
+    section_of,
+)
+from headworks.config.differences.masking import masked
+from headworks.config.differences.values import times_text, weekdays_text
 from headworks.config.reading.value_parsers import size_text
 from headworks.connectors.device_lists import unpack
 from headworks.connectors.table import shown_address
@@ -32,6 +44,7 @@ from headworks.foundation.durations import duration_text
 from headworks.foundation.redact import Redactor
 from headworks.home import Layout
 from headworks.model.bindings import ACCOUNTS
+from headworks.model.changes import SettingChange
 from headworks.model.containers import Container
 from headworks.model.digests import config_digest, run_settings
 from headworks.model.placement import NodeChoice
@@ -50,7 +63,6 @@ from headworks.schedules.calendar import Calendar, DayRule
 from headworks.streams.kafka.connection import ClusterConnection
 
 Step = Literal["none", "create", "reload", "restart", "recreate", "remove", "run"]
-_NOT_COMPARED = {"origin", "here", "leased", "awaited"}  # moving a line is no change; the rest is set by the cluster
 _CONFIG_KEYS = {  # spec field → configuration key
     "triggers": "trigger",
     "follows": "depends_on.follow",
@@ -75,7 +87,6 @@ _DAILY = re.compile(r"(?:(\d+) )?(\d+) (\d+) \* \* \*")  # the cron expression o
 _TOPIC_KEYS = {"retention_s": "retention", "retention_bytes": "retention.size", "backoff_s": "backoff"}
 _STAGE_KEYS = {"source": "from", "targets": "to", "program": "command", "devices": "hosts"}
 _BYPASSED = ("sql", "program", "plugin", "window_s")  # the settings that `bypass: true` removes from a stage
-_TASK_RESTART = Restart("never", backoff_s=60.0, backoff_max_s=600.0)
 TEXT_MAX = 60  # characters of a value in a reason
 CONTEXT_CHARS = 20  # shown before the first difference of two long values
 
@@ -119,6 +130,8 @@ class Plan(msgspec.Struct, frozen=True):
     store: tuple[str, str] | None = None
     pools: tuple[PoolChange, ...] = ()
     is_equivalent: bool = False  # the digests differ only in a default that has no effect
+    settings: tuple[SettingChange, ...] = ()
+    renamed: dict[str, str] = {}  # former names; `changes` lists these units as created and removed
 
     @property
     def changed(self) -> bool:
@@ -131,10 +144,13 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 def plan(old: PlatformSpec | None, new: PlatformSpec, redactor: Redactor | None = None) -> Plan:
-    """Compare the applied configuration with a new one."""
+    """Compare the applied configuration with a new one. `redactor` adds known secrets to those that are hidden."""
+    redactor = redactor or Redactor(())
     current = with_current_defaults(old, new) if old is not None else None
     before = current.units if current is not None else {}
     changes = [_change(before.get(name), unit) for name, unit in new.units.items()]
+    settings = tuple(changed_settings(current, new, redactor))
+    changes = _without_secrets(changes, before, new.units, settings, redactor)
     changes = _with_followers(changes, new)
     changes += [
         Change(name, "remove", (), ("no longer in the configuration; stopped if running",))
@@ -146,19 +162,40 @@ def plan(old: PlatformSpec | None, new: PlatformSpec, redactor: Redactor | None 
     token = hashlib.blake2b("/".join(digests).encode(), digest_size=8).hexdigest()
     topics = tuple(_topics(old.topics if old is not None else {}, new.topics))
     addresses = [spec.engines.get("store", "embedded") for spec in (old, new) if spec is not None]
-    store = (addresses[0], addresses[-1]) if addresses[0] != addresses[-1] else None
+    shown = [masked("engines.store", address, redactor) for address in addresses]
+    store = (shown[0], shown[-1]) if addresses[0] != addresses[-1] else None
     pools = tuple(_pools(old.pools if old is not None else {}, new.pools))
     is_equivalent = current is not None and current is not old and config_digest(current) == digests[1]
-    return Plan(tuple(changes), token, *digests, topics, store, pools, is_equivalent)
+    renamed = renamed_units(before, new.units)
+    return Plan(tuple(changes), token, *digests, topics, store, pools, is_equivalent, settings, renamed)
+
+
+def _without_secrets(
+    changes: list[Change],
+    old: Mapping[str, UnitSpec],
+    new: Mapping[str, UnitSpec],
+    settings: tuple[SettingChange, ...],
+    redactor: Redactor,
+) -> list[Change]:
+    """Replace reasons that could quote a secret with the redacted settings. A shortened secret is unrecognizable."""
+    reasons: dict[str, list[str]] = {
+        change.unit: []
+        for change in changes
+        if change.fields and involves_secrets(old[change.unit], new[change.unit], redactor)
+    }
+    for setting in settings:
+        if setting.subject in reasons:
+            reasons[setting.subject].append(str(setting).removeprefix(f"{section_of(new[setting.subject])}."))
+    return [msgspec.structs.replace(change, why=tuple(reasons.get(change.unit, change.why))) for change in changes]
 
 
 def with_current_defaults(old: PlatformSpec, new: PlatformSpec) -> PlatformSpec:
     """Replace the former default backoff in tasks that never retry, where the difference has no effect."""
     updated = {
-        name: msgspec.structs.replace(unit, restart=_TASK_RESTART)
+        name: msgspec.structs.replace(unit, restart=TASK_RESTART)
         for name, unit in old.units.items()
         if unit.kind == "task" and not unit.retries and unit.restart == Restart("never")
-        if name in new.units and new.units[name].restart == _TASK_RESTART
+        if name in new.units and new.units[name].restart == TASK_RESTART
     }
     return msgspec.structs.replace(old, units=old.units | updated) if updated else old
 
@@ -242,7 +279,7 @@ def _topic_settings(topic: TopicSpec) -> dict[str, Any]:
 def _change(old: UnitSpec | None, new: UnitSpec) -> Change:
     if old is None:
         return Change(new.full_name, "create", (), ("newly declared",))
-    ignored = _NOT_COMPARED | ({"version"} if old.content and new.content else set())  # only the content counts
+    ignored = NOT_COMPARED | ({"version"} if old.content and new.content else set())  # only the content counts
     fields = [
         name for name in new.__struct_fields__ if name not in ignored and getattr(old, name) != getattr(new, name)
     ]
@@ -358,9 +395,9 @@ def _explain_change(name: str, old: Any, new: Any) -> list[str]:
     if isinstance(old, frozenset) and isinstance(new, frozenset):  # dates: a calendar may have very many
         return [f"{label}: removed {_truncate(_format_value(old - new))}, added {_truncate(_format_value(new - old))}"]
     if label.endswith((".window.start", ".window.stop", ".window.restart")):
-        old, new = _times(old), _times(new)
+        old, new = times_text(old), times_text(new)
     elif label.endswith(".weekdays"):
-        old, new = _weekdays(old), _weekdays(new)
+        old, new = weekdays_text(old), weekdays_text(new)
     if isinstance(old, dict) and isinstance(new, dict):
         keys = [key for key in {**old, **new} if old.get(key) != new.get(key)]
         return [
@@ -390,7 +427,7 @@ def _value(field: str, value: Any) -> str:
         return f"{hour:02}:{minute:02}" + (f":{second:02}" if second else "")
     if isinstance(value, FinishBy):
         return _finish_by(value)
-    return _weekdays(value) if field == "weekdays" else _format_value(value)
+    return weekdays_text(value) if field == "weekdays" else _format_value(value)
 
 
 def _finish_by(due: FinishBy) -> str:
@@ -398,14 +435,6 @@ def _finish_by(due: FinishBy) -> str:
     days = due.at.days.run if due.at.days is not None else None
     options = [f"days {_format_value(days)}"] if days is not None else []
     return ", ".join([_value("finish_by.time", due.at.expression), *options, *(["stop true"] if due.stop else [])])
-
-
-def _times(seconds: tuple[int, ...]) -> list[str]:
-    return [f"{second // 3600:02}:{second % 3600 // 60:02}" for second in seconds]
-
-
-def _weekdays(mask: int) -> str:
-    return " ".join(name for bit, name in enumerate(("Su", "Mo", "Tu", "We", "Th", "Fr", "Sa")) if mask >> bit & 1)
 
 
 def _are_alike(old: Any, new: Any) -> bool:
@@ -420,8 +449,8 @@ def _trigger(trigger: Trigger) -> str:
         case Every():
             return f"every {duration_text(trigger.every_s)}"
         case Hours():
-            hours = "-".join(",".join(_times(times)) for times in (trigger.window.start, trigger.window.stop))
-            return f"calendar {_weekdays(trigger.window.days.weekdays)} {hours}"
+            hours = "-".join(",".join(times_text(times)) for times in (trigger.window.start, trigger.window.stop))
+            return f"calendar {weekdays_text(trigger.window.days.weekdays)} {hours}"
         case After():
             return "after " + (" or " if trigger.any else " and ").join(map(" ".join, trigger.units.items()))
         case StoreChange():
@@ -435,8 +464,8 @@ def _trigger(trigger: Trigger) -> str:
 
 
 def _format_value(value: Any) -> str:
-    """Format a value for display. Specs refer to secrets only by name, so nothing needs redaction."""
-    if value is None or value in ((), {}, "", frozenset()):
+    """Format a value for display."""
+    if value is None or value in ((), [], {}, "", frozenset()):
         return "(none)"
     if isinstance(value, Trigger):
         text = _trigger(value)
@@ -449,7 +478,7 @@ def _format_value(value: Any) -> str:
         if isinstance(value, DayRule):  # omit the parts that have their default
             parts = {key: part for key, part in parts.items() if part != getattr(DayRule(), key)}
             if list(parts) == ["run"] and value.run == Calendar(weekdays=value.run.weekdays):
-                return _weekdays(value.run.weekdays)
+                return weekdays_text(value.run.weekdays)
         described = (f"{_key(key)} {_value(key, part)}" for key, part in parts.items() if part)
         text = ", ".join(described) or type(value).__name__
     elif isinstance(value, frozenset):

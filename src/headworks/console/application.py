@@ -191,10 +191,11 @@ class Application:
 
     async def redrive(self, http: Request) -> Response:
         """Redrive the dead letters of a topic."""
-        platform_calls.require_operator(await self._authenticate_with_origin(http))
+        visitor = await self._authenticate_with_origin(http)
+        platform_calls.require_operator(visitor)
         body = await platform_calls.body_of(http)
         summary = await self._commands.redrive(
-            body.get("topic"), skip_undeliverable=body.get("skip_undeliverable") is True
+            body.get("topic"), by=f"{visitor.name} (console)", skip_undeliverable=body.get("skip_undeliverable") is True
         )
         return json_response({"summary": summary})
 

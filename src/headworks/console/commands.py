@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 from asyncio.subprocess import DEVNULL, PIPE
 from contextlib import suppress
 from pathlib import Path
 
+from headworks.client.change_origin import USER_VARIABLE
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.regexes import regex
@@ -25,12 +27,12 @@ class Commands:
         self._home, self._secrets = home, secrets
         self._lock = asyncio.Lock()
 
-    async def redrive(self, topic: object, *, skip_undeliverable: bool) -> str:
+    async def redrive(self, topic: object, *, by: str, skip_undeliverable: bool) -> str:
         """Redrive the dead letters of a topic, and return the summary."""
         if not isinstance(topic, str) or not is_topic(topic):
             raise Refused("cannot redrive: `topic` must be the name of a topic", code="bad_body")
         options = ["--skip-undeliverable"] if skip_undeliverable else []
-        return await self._run(["topic", "redrive", *options], topic, timeout_s=None)
+        return await self._run(["topic", "redrive", *options], topic, timeout_s=None, by=by)
 
     async def preview(self, stage: object, *, of_input: bool) -> str:
         """Return the results of a stage for its newest records or, with `of_input`, the records before its query."""
@@ -40,11 +42,19 @@ class Commands:
         text = await self._run(["stage", "try", f"--limit={PREVIEW_RECORDS}", *options], stage, timeout_s=PREVIEW_S)
         return text[:PREVIEW_CHARS_MAX]
 
-    async def _run(self, command: list[str], name: str, *, timeout_s: float | None) -> str:
+    async def _run(self, command: list[str], name: str, *, timeout_s: float | None, by: str = "") -> str:
         """Return stdout, or stderr if stdout is empty."""
         async with self._lock:
             process = await asyncio.create_subprocess_exec(
-                *_HW, *command, f"--home={self._home}", "--", name, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
+                *_HW,
+                *command,
+                f"--home={self._home}",
+                "--",
+                name,
+                stdin=DEVNULL,
+                stdout=PIPE,
+                stderr=PIPE,
+                env=os.environ | {USER_VARIABLE: by},
             )
             try:
                 async with asyncio.timeout(timeout_s):

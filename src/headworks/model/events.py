@@ -342,6 +342,7 @@ HISTORY_KINDS = (  # documented in docs/reference/events.md
     "HealthUnknown", "AlertRaised", "AlertRepeated", "AlertTaken", "AlertSolved", "GroupMoved", "DiskCleaned",
     "ReleasesPruned", "ReleasesRebuilt", "ShareApplied", "ShareRefused", "StoreMoved", "LeaseLost", "TaskMoved",
     "QuietAlertRaised", "QuietAlertTaken", "QuietAlertSolved", "SilenceAdded", "SilenceEnded", "DeviceRetired",
+    "Changed", "ChangeFailed",
 )  # fmt: skip
 
 

@@ -124,6 +124,7 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
         nodes,
         NodeTopics(str(home), nodes, broker, boot_connection),
         ProxyReconciler(home, controller, boot_connection, nodes, log_subscriptions.output),
+        startup_configs=[],
     )
 
 

@@ -16,6 +16,7 @@ from headworks.system.processes.broker import Broker
 from headworks.system.processes.console import Console
 from headworks.system.processes.declared_topics import DeclaredTopics
 from headworks.system.proxy.reconciler import ProxyReconciler
+from headworks.system.requests.new_config import StartupConfig
 from headworks.system.runs.log_subscriptions import LogSubscriptions
 from headworks.system.runs.spawn_request import Installation
 from headworks.system.runs.usage_meter import Meter
@@ -47,3 +48,4 @@ class SystemContext(Struct, frozen=True):
     nodes: Nodes
     node_topics: NodeTopics
     proxy: ProxyReconciler
+    startup_configs: list[StartupConfig]

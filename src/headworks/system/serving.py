@@ -18,6 +18,8 @@ from headworks.system.access.propagation import GrantPropagation
 from headworks.system.access.registry import GrantRegistry
 from headworks.system.api.application import application, for_nodes
 from headworks.system.api.context import ApiContext
+from headworks.system.api.history.changes import follow_changes
+from headworks.system.changes.recorder import ChangeRecorder
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.cleanup.housekeeping import run_housekeeping
 from headworks.system.cleanup.reserve_keeper import ReserveKeeper
@@ -69,6 +71,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
         disk=disk,
         distribution=distribution,
         replicas=replicas,
+        changes=ChangeRecorder(Path(context.home), controller),
         readers=ReaderWatch(context),
         renewal=CertificateRenewal(home, controller, context.proxy, distribution),
     )
@@ -95,10 +98,12 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
     context.controller.conditions.on_change.append(alerts.wake)
     context.controller.on_commit.append(alerts.on_commit)
     closing.callback(start_task(asyncio.to_thread(context.secrets.record_configured)).cancel)
+    closing.callback(context.changes.journal.close)
     health = context.health
     for work in (
         context.access.follow(),
         context.disk.follow(),
+        follow_changes(context),
         run_housekeeping(Path(context.home), context.controller),
         ReserveKeeper(Path(context.home), context.controller).run(),
         context.replicas.follow(),
@@ -125,6 +130,7 @@ async def serve(context: ApiContext, closing: AsyncExitStack) -> None:
     closing.push_async_callback(context.unit_data.close)  # runs last: units send data until the server closes
     closing.push_async_callback(server.close)
     closing.callback(context.history.wake_readers)
+    closing.callback(context.changes.wake_readers)
     closing.callback(context.unit_data.release_waiters)  # runs first, to complete pending long polls
     closing.callback(context.controller.release_waiters)
     for api_socket in context.api_sockets.open:

@@ -389,7 +389,7 @@ def _follow(cli: CliContext, client: Client, deployment: Upgrade, timeout_s: flo
 
 def plan_lines(response: Upgrade, display: Display) -> list[str]:
     """`hw.upgrade/1` as a table of the changes in each wave, with their reasons."""
-    from headworks.cli.plan_output import STEP_COLOURS
+    from headworks.cli.plan_output import STEP_COLOURS, setting_lines, settings_in
 
     head = f"{response['app']}: {response['from'] or 'nothing'} → {response['to']}"
     rows = []
@@ -397,7 +397,11 @@ def plan_lines(response: Upgrade, display: Display) -> list[str]:
         for change in wave["changes"]:
             step = display.paint(change["step"], STEP_COLOURS[change["step"]])
             rows.append([str(number), step, without_app(change["unit"]), "; ".join(change["why"])])
-    return [head, *columns(["WAVE", "STEP", "UNIT", "REASON"], rows, display)] if rows else [f"{head}: no unit changes"]
+    lines = (
+        [head, *columns(["WAVE", "STEP", "UNIT", "REASON"], rows, display)] if rows else [f"{head}: no unit changes"]
+    )
+    settings = [item for item in settings_in(response.get("settings", ())) if not item.is_release_content]
+    return [*lines, *setting_lines(settings, display)]
 
 
 @click.command()

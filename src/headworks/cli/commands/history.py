@@ -19,6 +19,7 @@ from headworks.client import Client
 from headworks.client.responses import Archives, Events, EventShape, Request, Requests
 from headworks.errors import Error, Refused
 from headworks.foundation.control_characters import strip_controls
+from headworks.foundation.sizes import pluralize
 from headworks.names import instance_of, number_of, on_node, short, short_names, spellings, split_node, unit_of
 from headworks.operations.times import clock, instant
 
@@ -49,34 +50,49 @@ STATUS_COLOURS = {"waiting": "yellow", "open": "yellow", "done": "green", "faile
 )
 @click.option("--since", metavar="WHEN", help="Start at this time: `10m`, `2h30m`, `14:05` or `2026-05-01 08:00`.")
 @click.option("--kind", "kinds", multiple=True, help="Only events of this kind, such as RunEnded. Repeatable.")
+@click.option("--changes", is_flag=True, help="Show who changed what, including failed attempts.")
+@click.option("--by", metavar="NAME", multiple=True, help="Only changes by this person or grant. Repeatable.")
+@click.option(
+    "--subject",
+    metavar="PATTERN",
+    multiple=True,
+    help="Only changes of this unit, app, topic, secret, grant or setting. Repeatable.",
+)
+@click.option("--plan", is_flag=True, help="Show changes with all settings of their plans.")
 @which_node
 @output_options
 @click.pass_obj
-def events(cli: CliContext, name: str | None, follow: bool, limit: int, since: str | None, kinds: list[str]) -> None:
+def events(cli: CliContext, /, name: str | None, follow: bool, limit: int, since: str | None, **options: Any) -> None:
     """Show the event history.
 
-    NAME is a unit, an instance or a request ID.
+    NAME is a unit, an instance or a request ID. --by, --subject and --plan imply --changes, where NAME is a subject.
     """
+    kinds, of_changes = options["kinds"], any(options[key] for key in ("changes", "by", "subject", "plan"))
+    of_changes = of_changes or "ChangeFailed" in kinds
+    view = partial(change_lines, with_plans=options["plan"]) if of_changes else event_lines
     for kind in kinds:
         _check_kind(kind)
     client = cli.all_nodes()
     query: dict[str, Any] = {
-        "about": _resolve_subject(client, name),
+        "about": None if of_changes else _resolve_subject(client, name),
         "kind": list(kinds) or None,
         "since": None if since is None else instant(since, time.time()),
     }
+    if of_changes:  # the kinds keep a node with an older version from returning all its events
+        query |= {"changes": 1, "kind": list(kinds or ("Changed", "ChangeFailed")), "by": list(options["by"])}
+        query["subject"] = [*options["subject"], *([name] if name else [])]
     response = client.events(limit=limit, **query)
     if response.get("more"):
         cli.message("only recent history was searched; older events may exist")
     if not follow:
-        cli.show(response, event_lines, lambda data: [str(event["seq"]) for event in data["events"]])
+        cli.show(response, view, lambda data: [str(event["seq"]) for event in data["events"]])
         return
     from headworks.cli.broken_pipe import until_output_closes
     from headworks.client.waiting import retry_unavailable
 
     def show(response: Events) -> None:
         is_table = cli.form in ("table", "wide")
-        print_lines(event_lines(response, cli.display()) if is_table else format_response(response, "jsonl"))
+        print_lines(view(response, cli.display()) if is_table else format_response(response, "jsonl"))
 
     with until_output_closes():
         show(response)
@@ -140,6 +156,39 @@ def _resolve_subject(client: Client, name: str | None) -> str | None:
 def event_lines(response: Events, display: Display) -> list[str]:
     """`hw.events/1`, one line each."""
     return [event_line(event, display) for event in response["events"]]
+
+
+def change_lines(response: Events, display: Display, *, with_plans: bool) -> list[str]:
+    """The change history. Without `with_plans`, only the risks of a plan are listed."""
+    return [line for event in response["events"] for line in _change_lines(event, display, with_plans=with_plans)]
+
+
+def _change_lines(event: EventShape, display: Display, *, with_plans: bool) -> Iterator[str]:
+    from headworks.cli.plan_output import settings_in
+
+    change = event["data"]
+    if "outcome" not in change:  # a summary, from a node that was rolled back to an older version
+        yield event_line(event, display)
+        return
+    plan, git, omitted = settings_in(change.get("plan", ())), change.get("git", {}), change.get("omitted", 0)
+    notes = [pluralize(len(plan) + omitted, "setting")] if plan else []
+    notes += [f"commit {git['commit'][:10]}{' with uncommitted changes' if git['dirty'] else ''}"] if git else []
+    notes += [f"on {event['node']}"] if "node" in event else []
+    text = event["text"] + (f" ({', '.join(notes)})" if notes else "")
+    text += f": {change['error']}" if "error" in change else ""
+    outcome = change["outcome"] if event["kind"] == "Changed" else display.paint(change["outcome"].upper(), "red")
+    at = display.paint(clock(event["at"], now=display.now), "dim")
+    yield f"{at}  {strip_controls(change['by'])}  {outcome}  {strip_controls(text)}"
+    for setting in plan:
+        if setting.risk:
+            yield display.paint(f"  ! {setting} ({setting.warning})", "red")
+        elif with_plans:
+            yield f"    {setting}"
+    if with_plans and omitted:
+        yield f"    and {omitted} more, which were not recorded"
+    for field, label in (("files", "uncommitted"), ("changed_files", "changed files")):
+        if with_plans and git.get(field):
+            yield f"    {label}: {', '.join(git[field])}"
 
 
 def event_line(event: EventShape, display: Display) -> str:

@@ -25,6 +25,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.client import Client
+from headworks.client.change_origin import note_commit
 from headworks.client.find_home import command
 from headworks.client.responses import Apps
 from headworks.errors import Error, Refused
@@ -106,6 +107,7 @@ def post_receive(listener: Listener, client: Client, app: str, updates: list[Upd
             listener.step("a newer push has updated the branch and is deployed instead")
             return Exit.OK
         prepared = _prepared_release(client, app, update.new) or _prepare(listener, client, app, update.new, updates)
+        note_commit(update.new)
         announced = announce(listener, client, prepared)
     return roll_out(listener, client, prepared, announced)
 

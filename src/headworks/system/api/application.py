@@ -32,6 +32,8 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.data import channel
 from headworks.system.api.endpoints import Endpoint, Http, endpoints
 from headworks.system.api.forwarding import all_nodes, node_responses
+from headworks.system.api.history.events import visible_to
+from headworks.system.api.history.recording import recorded
 from headworks.system.api.request_body import calling_edge, is_for_units, unit_of
 from headworks.system.api.supervision import live
 
@@ -55,7 +57,7 @@ def _route(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitabl
     async def handle(http: Http) -> Any:
         if is_for_units(declared.path):
             unit_of(context, http)
-        return await all_nodes.answer(context, declared, http)
+        return visible_to(http, await all_nodes.answer(context, declared, http))
 
     async def route(http: Http) -> Response:
         try:
@@ -64,7 +66,7 @@ def _route(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitabl
             return error_response(error)
         return response if isinstance(response, Response) else json_response(response, declared.status)
 
-    return route
+    return recorded(context, declared, route)
 
 
 def _route_for_nodes(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitable[Response]]:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from headworks import names
 from headworks.config.known_secrets import KnownSecrets
 from headworks.system.access.propagation import GrantPropagation
+from headworks.system.changes.recorder import ChangeRecorder
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.context import SystemContext
 from headworks.system.health.alerts import AlertWatch
@@ -36,6 +37,7 @@ class ApiContext(SystemContext, frozen=True):
     replicas: ReplicaCatalog
     readers: ReaderWatch
     renewal: CertificateRenewal
+    changes: ChangeRecorder
 
     async def snapshot(self, *, usage: bool = False, of: Sequence[str] = ()) -> Snapshot:
         """Return the last committed state with the data that responses need. `of` limits `usage` to those units."""

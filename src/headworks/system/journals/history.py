@@ -94,7 +94,7 @@ class History:
         with JournalReader(directory) as reader:
             first = max(reader.first_offset(), reader.next_offset() - RECENT_MAX)
             while records := reader.read(first):
-                entries += [_entry(record) for record in records]
+                entries += [entry_of(record) for record in records]
                 last = int(records[-1].key or b"0")
                 first = records[-1].offset + 1
         self.recent.extend(entries)
@@ -244,7 +244,7 @@ class History:
                 continue
             if not records:
                 break
-            matches += [entry for entry in map(_entry, records) if predicate(entry.note)]
+            matches += [entry for entry in map(entry_of, records) if predicate(entry.note)]
             offset = records[-1].offset + 1
         return matches[:limit]
 
@@ -286,7 +286,13 @@ class History:
 
 
 def newest_entries(
-    directory: Path, limit: int, predicate: Callable[[HistoryEvent], bool], names: Sequence[bytes], since: float = 0.0
+    directory: Path,
+    limit: int,
+    predicate: Callable[[HistoryEvent], bool],
+    names: Sequence[bytes],
+    since: float = 0.0,
+    *,
+    look_back_max: int = 0,
 ) -> NewestEntries:
     """Search the journal in `directory` backwards from its end.
 
@@ -297,12 +303,12 @@ def newest_entries(
     seen, more = 0, False
     with JournalReader(directory) as reader:
         for block in reader.backward():
-            if seen >= LOOK_BACK_MAX:
+            if seen >= (look_back_max or LOOK_BACK_MAX):
                 more = True
                 break
             candidates = [batch.data for batch in block if _contains_any(batch.data, names)]
             entries = [
-                _entry(record)
+                entry_of(record)
                 for data in candidates
                 for record in unpack(data)
                 if _contains_any(record.value or b"", names)
@@ -333,7 +339,8 @@ def _record(key: bytes, value: HistoryEvent | Request, at: float) -> Record:
     return Record(key, msgspec.json.encode(value), timestamp_ms=int(at * 1000))
 
 
-def _entry(record: Record) -> HistoryEntry:
+def entry_of(record: Record) -> HistoryEntry:
+    """Decode a record of an event journal."""
     return HistoryEntry(record.offset + 1, msgspec.json.decode(record.value or b"{}", type=HistoryEvent))
 
 

@@ -5,6 +5,16 @@ from __future__ import annotations
 import msgspec
 
 from headworks.model.specs import PlatformSpec
+from headworks.model.state import Request
+
+
+class StartupConfig(msgspec.Struct, frozen=True):
+    """A configuration that was applied from the file, until it is in the change history. `origin` is JSON."""
+
+    old: PlatformSpec | None
+    new: PlatformSpec
+    request: Request
+    origin: bytes
 
 
 class NewConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -30,7 +30,7 @@ from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
 from headworks.system.context import SystemContext
 from headworks.system.requests import validate
-from headworks.system.requests.new_config import NewConfig
+from headworks.system.requests.new_config import NewConfig, StartupConfig
 from headworks.system.requests.request_chain import apply_request, request_chain
 
 POLL_INTERVAL_S = 0.005
@@ -75,6 +75,10 @@ def apply_next_config(context: SystemContext) -> bool:
         if PLATFORM_KEY in keys:
             files.remove(file)
 
+    origin = b"{}"
+    with suppress(OSError):
+        origin = Path(context.home, Layout.NEXT_CONFIG_ORIGIN).read_bytes()
+    context.startup_configs.append(StartupConfig(from_files(state), body.spec, request, origin))
     context.controller.on_commit.append(remove_when_committed)
     context.controller.report(ConfigApplied(body.spec, by, request))
     return True

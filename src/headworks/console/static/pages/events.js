@@ -2,6 +2,7 @@
 
 import { known, loadNames, now } from "../connection.js";
 import { capital, chips, command, count, eventText, h, head, isRequest, linkTo, many, marked, nothing, say, short, span, time } from "../parts.js";
+import { changeHistory } from "./changes.js";
 import { Table } from "../table.js";
 
 const FIRST = 500;
@@ -9,10 +10,10 @@ const MOST = 100_000; // per response
 // Filter categories; docs/reference/events.md lists all kinds.
 const KINDS = {
   problems: ["AlertRaised", "AlertRepeated", "RunFailed", "RunDegraded", "WatchdogMissed", "LimitReached", "GaveUp", "StartSkipped", "StartDropped", "StopEscalated", "ScheduleSkipped", "FinishMissed", "DataMissing", "RequestFailed", "BootLost", "HealthFailed", "HealthDegraded", "UpgradeFailed", "RolledBack"],
-  changes: ["Requested", "RequestDone", "RequestFailed", "ConfigApplied", "PlatformStarted", "ShutdownBegan", "TriggersPaused", "TriggersResumed", "GroupMoved", "AlertTaken", "UpgradeStarted", "UpgradeDone", "RolledBack"],
+  changes: ["Changed", "Requested", "RequestDone", "RequestFailed", "ConfigApplied", "PlatformStarted", "ShutdownBegan", "TriggersPaused", "TriggersResumed", "GroupMoved", "AlertTaken", "UpgradeStarted", "UpgradeDone", "RolledBack"],
 };
 const BAD = new Set(KINDS.problems);
-const SHOWN = { all: "All events", problems: "Problems", changes: "Changes", requests: "Requests" };
+const SHOWN = { all: "All events", problems: "Problems", changes: "Changes", requests: "Requests", history: "Who changed what" };
 
 const unitLink = (name, words) => (known.names.has(name) ? h("a", { href: linkTo(name) }, marked(short(name), words)) : marked(short(name), words));
 
@@ -52,6 +53,8 @@ export async function page(view) {
   view.refresh({ events: true, every_s: 15 });
   const words = () => view.query.filter ?? "";
   const shown = SHOWN[view.query.show] ? view.query.show : "all";
+  const choice = chips("Show", SHOWN, shown, (show) => { view.set({ show: show === "all" ? "" : show }); view.draw(); });
+  if (shown === "history") return changeHistory(view, choice);
   const search = view.keep("search", () => h("input", { type: "search", value: words(), placeholder: "Unit, user or text", "aria-label": "Filter events",
     oninput: (event) => { view.set({ filter: event.currentTarget.value }); view.draw(); } }));
   const list = shown === "requests"
@@ -64,7 +67,7 @@ export async function page(view) {
   if (word) say(many(matching.length, "line"));
   return [
     head("Events", "", command(line)),
-    h("div", { class: "tools" }, search, chips("Show", SHOWN, shown, (show) => { view.set({ show: show === "all" ? "" : show }); view.draw(); })),
+    h("div", { class: "tools" }, search, choice),
     matching.length ? list.node : h("section", { class: "panel" }, nothing(word ? "No matches." : "No events yet.", word && `Searched the latest ${many(rows.length, "entry", "entries")}.`)),
     more && h("div", {}, h("button", { type: "button", onclick: () => { view.limit = (view.limit ?? FIRST) * 4; view.draw(); } }, `Load older events (${count(rows.length)} loaded)`)),
   ];

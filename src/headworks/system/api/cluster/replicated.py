@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+from pathlib import Path
+
 import msgspec
 
+from headworks.config.differences.compare import changed_definition
+from headworks.config.recipes.definitions import read_definitions
 from headworks.errors import NotFound, Refused
 from headworks.model.replication import Definition, ServiceHealth, health_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.history.recording import attach_plan
 from headworks.system.api.request_body import body_of, is_set
 from headworks.system.replicas.catalog import ReplicaExchange, StepDown
 from headworks.system.replicas.changes import check_node, commit_change
@@ -42,7 +48,10 @@ async def replicated_service(context: ApiContext, http: Http) -> ReplicatedServi
 @endpoint("PUT", "/v1/replicated/{name}", role="admin", body=Definition)
 async def change_definition(context: ApiContext, http: Http) -> ReplicatedServices:
     """Submit the next revision of a replicated service."""
-    await commit_change(context.replicas, await _definition(http))
+    new, home = await _definition(http), Path(context.home)
+    old = (await asyncio.to_thread(read_definitions, home)).get(new.name)
+    await commit_change(context.replicas, new)
+    attach_plan(await asyncio.to_thread(lambda: changed_definition(old, new, context.secrets.redactor())))
     return await replicated_service(context, http)
 
 

@@ -8,6 +8,7 @@ import msgspec
 
 from headworks.config.planning import Change
 from headworks.core.cluster.convergence import NodeRelease
+from headworks.model.changes import SettingChange
 from headworks.model.provisions import PendingRevocation
 from headworks.model.routes import Traffic
 
@@ -146,4 +147,5 @@ class Upgrade(msgspec.Struct, frozen=True, rename={"from_": "from"}):
     release: int
     request: str | None
     waves: list[WaveShape]
+    settings: list[SettingChange] = []
     schema: str = "hw.upgrade/1"

@@ -54,7 +54,7 @@ from headworks.system.api.deployment.app_shapes import (
 )
 from headworks.system.api.deployment.config import BODY_BYTES_MAX
 from headworks.system.api.deployment.file_rollback import roll_back_files
-from headworks.system.api.deployment.release_plan import plan_waves
+from headworks.system.api.deployment.release_plan import plan_waves, release_settings
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, caller_of
 from headworks.system.api.supervision.requests import committed, sanitize_text
@@ -272,7 +272,7 @@ async def rollback(context: ApiContext, http: Http) -> Upgrade:
         if app == OF_FILES:
             done = await roll_back_files(context, body.release, by, only_plan=body.plan)
             waves_of = [WaveShape(0, done.changes)] if done.changes else []
-            return Upgrade(app, done.old, done.new.name, done.new.number, done.request or None, waves_of)
+            return Upgrade(app, done.old, done.new.name, done.new.number, done.request or None, waves_of, done.settings)
         state = context.controller.state
         app_releases, history = _known_releases(state, app), local_history(state, app)
         target = body.release if body.release is not None else validate_release.previous_release(app, history)
@@ -344,7 +344,9 @@ async def _begin(
     before, after = units_of(state, app, numbers[-1]), release.spec.units
     planned = [WaveShape(*wave) for wave in plan_waves(before, after, runs_tasks=mode != "back")]
     old_name = name_of(state, app, numbers[-1]) if numbers[-1] else ""
-    response = Upgrade(app, old_name, release.name, release.number, None, planned[::-1] if mode == "back" else planned)
+    settings = await release_settings(context, release_of(state, app, numbers[-1]), release)
+    in_order = planned[::-1] if mode == "back" else planned
+    response = Upgrade(app, old_name, release.name, release.number, None, in_order, settings)
     if only_plan:
         return response
     args = {"app": app, "release": release.name}

@@ -18,6 +18,7 @@ from headworks.core.releases.deployed_apps import release_of
 from headworks.core.releases.release_history import cluster_history
 from headworks.errors import Conflict, NotFound, Unavailable
 from headworks.model.assignments import ClusterApp, Ended, NodeAssignment
+from headworks.model.changes import SettingChange
 from headworks.model.placement import STAYS
 from headworks.model.releases import Release
 from headworks.system.api.context import ApiContext
@@ -30,7 +31,7 @@ from headworks.system.api.deployment.app_shapes import (
     UpgradeShape,
     WaveShape,
 )
-from headworks.system.api.deployment.release_plan import plan_waves
+from headworks.system.api.deployment.release_plan import plan_waves, release_settings
 from headworks.system.requests import validate_release
 
 if TYPE_CHECKING:
@@ -88,8 +89,10 @@ async def deploy(context: ApiContext, several: ClusterApps, release: Release, by
     limit = context.store.limits.value_bytes_max
     await asyncio.to_thread(validate_release.check_transition, state, current, checked, now, limit, placed=False)
     old_name = _name(several, release.app)
+    running = several.registry.apps.get(release.app, ClusterApp()).current or current
+    settings = await _settings(context, release.app, running, release)
     number, desired = await several.deploy(checked, by)
-    return Upgrade(release.app, old_name, release.name, number, desired.request, [])
+    return Upgrade(release.app, old_name, release.name, number, desired.request, [], settings)
 
 
 async def change(
@@ -114,7 +117,8 @@ async def change(
         several.check_storage(app, release)
     units = [full_release(side) if side is not None else {} for side in (old, new)]
     planned = [WaveShape(*wave) for wave in plan_waves(*units, runs_tasks=not is_back)] if old or new else []
-    response = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned)
+    settings = await _settings(context, app, registry.apps[app].current, new) if new or not number else []
+    response = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned, settings)
     if body.plan:
         return response
     if is_back and registry.apps[app].rollout is not None:
@@ -122,6 +126,12 @@ async def change(
         raise Conflict(f"cannot change {app}: a deployment is in progress", hint=hint, code="upgrading")
     desired = await several.want(app, number, by, is_back=is_back)
     return msgspec.structs.replace(response, request=desired.request)
+
+
+async def _settings(context: ApiContext, app: str, current: int, new: Release | None) -> list[SettingChange]:
+    """The changed settings. They are unknown on a node that has never prepared the current release."""
+    old = release_of(context.controller.state, app, current)
+    return await release_settings(context, old, new) if old or not current else []
 
 
 def _name(apps: ClusterApps, app: str) -> str:

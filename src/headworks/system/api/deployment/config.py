@@ -18,6 +18,7 @@ from headworks.model.limits import CONFIG_BYTES_MAX
 from headworks.model.specs import PlatformSpec
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.history.recording import record_plan
 from headworks.system.api.request_body import body_of, caller_of, is_set
 from headworks.system.api.supervision.requests import committed
 from headworks.system.requests import validate
@@ -82,6 +83,7 @@ async def apply(context: ApiContext, http: Http) -> Config:
         await asyncio.to_thread(validate.check_config, before, spec, context.clock.now(), limit)
         if old == spec:
             return Config(spec.digest, None)
+        await record_plan(context, old, spec)
         await context.nodes.follow_file(spec.engines.get("store", EMBEDDED))
         chain = request_chain(before, body.parent, body.ttl, body.ancestors)
         request = apply_request(chain, by, context.clock.now().wall)

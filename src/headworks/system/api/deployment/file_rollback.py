@@ -16,11 +16,13 @@ from headworks.config.planning import Change
 from headworks.core.config_history import applied_before
 from headworks.core.releases.deployed_apps import from_files
 from headworks.errors import NotFound
+from headworks.model.changes import SettingChange
 from headworks.model.events import ConfigApplied
 from headworks.model.releases import OF_FILES, Release
 from headworks.model.state import State
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.release_plan import plan_waves
+from headworks.system.api.history.recording import record_plan
 from headworks.system.api.supervision.requests import committed
 from headworks.system.requests import validate
 from headworks.system.requests.request_chain import apply_request, request_chain
@@ -32,6 +34,7 @@ class FileRollback(msgspec.Struct, frozen=True):
     old: str
     new: Release
     changes: list[Change]
+    settings: list[SettingChange]
     request: str = ""
 
 
@@ -44,7 +47,8 @@ async def roll_back_files(context: ApiContext, selector: str | int | None, by: s
         for _, changes in plan_waves(old.units if old is not None else {}, release.spec.units)
         for change in changes
     ]
-    rollback = FileRollback(old.digest[:8] if old is not None else "", release, planned)
+    settings = await record_plan(context, old, release.spec)
+    rollback = FileRollback(old.digest[:8] if old is not None else "", release, planned, settings)
     limit = context.store.limits.value_bytes_max
     await asyncio.to_thread(validate.check_config, state, release.spec, now, limit)
     if only_plan:

@@ -12,8 +12,11 @@ import msgspec
 
 from headworks.config.planning import Change, plan
 from headworks.core.releases.upgrade_waves import Units, changed_units, restarts, sequences, waves
-from headworks.model.releases import is_release_task
+from headworks.model.changes import SettingChange
+from headworks.model.releases import Release, is_release_task
 from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.system.api.context import ApiContext
+from headworks.system.api.history.recording import record_plan
 
 
 def plan_waves(old: Units, new: Units, *, runs_tasks: bool = False) -> Iterator[tuple[int, list[Change]]]:
@@ -32,6 +35,18 @@ def plan_waves(old: Units, new: Units, *, runs_tasks: bool = False) -> Iterator[
             ]
         if changes:
             yield number, changes
+
+
+async def release_settings(context: ApiContext, old: Release | None, new: Release | None) -> list[SettingChange]:
+    """The settings that differ between two releases. They become the plan of the change in progress."""
+    zone = new.spec.zone if new else ""
+    before, after = (
+        PlatformSpec("", side.spec.units | side.elsewhere, topics=side.spec.topics, zone=zone, root="${version_dir}")
+        if side
+        else PlatformSpec("", {}, zone=zone)
+        for side in (old, new)
+    )
+    return await record_plan(context, before, after)
 
 
 def _as_planned(change: Change, unit: UnitSpec | None) -> Change:

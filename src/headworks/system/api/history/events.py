@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Mapping
 from functools import partial
 from operator import attrgetter
@@ -16,14 +17,20 @@ from headworks.errors import Error, Refused
 from headworks.host.output.files import was_unit
 from headworks.model.events import HistoryEvent
 from headworks.model.merged_response import MergedResponse, int_parameter
+from headworks.roles import includes
+from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.history.changes import catch_up
 from headworks.system.api.long_poll import long_poll
-from headworks.system.api.request_body import number
+from headworks.system.api.request_body import is_set, number
+from headworks.system.changes.entries import concerns, is_by, without_variables
 from headworks.system.journals.history import HistoryEntry
 
 LIMIT = 100  # default
 EVENTS_MAX = 100_000
+CHANGES_MAX = 10_000
+SEE_VARIABLES = ("operator", "deployer")
 
 
 class EventShape(msgspec.Struct, frozen=True):
@@ -74,15 +81,18 @@ class Events(MergedResponse, frozen=True):
     "GET",
     "/v1/events",
     role="viewer",
-    query=("about*", "kind*"),
+    query=("about*", "kind*", "app", "changes", "by*", "subject*"),
     numbers=("after", "limit", "since", "wait"),
     anywhere=True,
 )
 async def events(context: ApiContext, http: Http) -> Events:
-    """List events.
+    """List events; `changes=1` lists the change history instead.
 
-    Returns the newest events, or those that follow `after`, waiting up to `wait` seconds for the first.
+    Returns the newest events, or those that follow `after`, waiting up to `wait` seconds for the first. Changes are
+    numbered separately, and can be filtered with `by` and `subject`.
     """
+    if is_set(http, "changes"):
+        return await _changes(context, http)
     query = http.query_params
     limit = int(number(http, "limit", LIMIT, EVENTS_MAX))
     since = number(http, "since", 0, float("inf"))
@@ -91,10 +101,13 @@ async def events(context: ApiContext, http: Http) -> Events:
     # An app's name may also abbreviate a unit, which must not hide the events of the app itself.
     subjects |= {release.app for release in context.controller.state.releases.values()} & set(query.getlist("about"))
 
+    app = query.get("app")
+
     def wanted(note: HistoryEvent) -> bool:
         return (
             (not kinds or note.kind in kinds)
             and note.at >= since
+            and (not app or app in (note.about.partition("/")[0], note.data.get("app")))
             and (not subjects or (any(name in note.about for name in subjects) and _matches_subjects(note, subjects)))
         )
 
@@ -114,6 +127,42 @@ async def events(context: ApiContext, http: Http) -> Events:
         return Events([event_shape(entry) for entry in following], newest if is_full else max(newest, last_seq))
 
     return await long_poll(context, http, lambda: context.history.grew, poll, lambda response: response.events)
+
+
+async def _changes(context: ApiContext, http: Http) -> Events:
+    query, journal = http.query_params, context.changes.journal
+    limit, since = int(number(http, "limit", LIMIT, CHANGES_MAX)), number(http, "since", 0, float("inf"))
+    kinds, people, subjects = (query.getlist(name) for name in ("kind", "by", "subject"))
+    after = int(number(http, "after", 0, 2**62)) if "after" in query else None
+
+    def wanted(event: HistoryEvent) -> bool:
+        return (
+            (not kinds or event.kind in kinds)
+            and event.at >= since
+            and query.get("app") in (None, event.data.get("app", ""))
+            and (not people or is_by(event, people))
+            and (not subjects or concerns(event, subjects))
+        )
+
+    def read() -> Events:
+        newest = journal.last_seq()
+        entries = journal.latest(limit, wanted, since) if after is None else journal.after(after, limit, wanted)
+        if entries:
+            is_full = after is not None and len(entries) == limit
+            newest = entries[-1].seq if is_full else max(newest, entries[-1].seq)
+        return Events([event_shape(entry) for entry in entries], newest)
+
+    await catch_up(context)
+    poll = partial(asyncio.to_thread, read)
+    return await long_poll(context, http, lambda: context.changes.grew, poll, lambda response: response.events)
+
+
+def visible_to(http: Http, response: Any) -> Any:
+    """Hide the variables in plans from the roles that do not see them in a unit's settings either."""
+    grant = grant_of(http)
+    if not isinstance(response, Events) or grant is None or any(includes(grant.role, role) for role in SEE_VARIABLES):
+        return response
+    return replace(response, events=[replace(event, data=without_variables(event.data)) for event in response.events])
 
 
 def _matches_subjects(note: HistoryEvent, subjects: set[str]) -> bool:

@@ -1,0 +1,150 @@
+"""Classifies every command for the change history, and records those that bypass the API.
+
+A command that is in no list is recorded here, and fails tests/unit/cli/test_recorded_commands.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from headworks.errors import Conflict, Denied, Error, NotFound, Refused
+from headworks.exit_codes import Exit, OutputClosed
+
+if TYPE_CHECKING:
+    from headworks.client.changes import DirectChange
+
+# These do not change the platform.
+READ_ONLY = frozenset({
+    "access connect", "access disconnect", "access ls", "alert history", "alert ls", "alert mail", "alert silences",
+    "alert test", "alert webhook", "app ls", "bundle", "completion", "config", "console tokens", "debug state", "disk",
+    "doctor", "events", "explain", "graph", "health", "help", "import", "init", "logs", "ls", "machine check",
+    "machine repair", "metrics", "next", "node ls", "node show", "node status", "plan", "plugin ls", "ps", "query",
+    "releases", "requests", "schema-registry", "secret ls", "service export", "service fetch", "service ls", "sessions",
+    "stage try", "status", "store get", "store ls", "store watch", "test", "topic describe", "topic export",
+    "topic lag", "topic limits", "topic ls", "topic tail", "validate", "values get", "values ls", "values watch",
+    "version", "versions", "volume ls", "why",
+})  # fmt: skip
+# The endpoints that these call record their changes. For any other change, they call `record_change`.
+RECORDED_BY_API = frozenset({
+    "access add", "access link", "access resume", "access rm", "alert ack", "alert retire", "alert silence",
+    "alert unsilence", "app rm", "app start", "app stop", "apply", "archive", "backfill", "cancel", "console rm",
+    "console stop", "console token", "console", "deploy", "hold", "keep archive", "keep release", "keep run",
+    "node accept", "node address", "node drain", "node invite", "node join", "node label", "node rm", "node topics",
+    "pause", "reload", "restart", "resume", "rollback", "run", "secret renew", "secret rm", "secret set", "secret sync",
+    "send", "session", "stage ack", "start", "stop", "store move", "store put", "store rm", "top", "topic ack",
+    "unhold", "up", "upgrade", "values set",
+})  # fmt: skip
+RECORDED_HERE = frozenset({
+    "app rebuild", "app set", "backup", "debug system", "down", "exec", "git-remote", "install-nginx",
+    "install-service", "keep backup", "node add", "plugin add", "plugin rm", "restore", "secret pull", "secret rotate",
+    "self-update", "service clone", "service exec", "service import", "service recover", "service replace",
+    "service rm", "service upgrade", "stage recompute", "stage replay", "store host", "store recover", "topic empty",
+    "topic forget", "topic import", "topic migrate", "topic produce", "topic redrive", "topic repair", "topic replicas",
+    "topic reset", "topic rm", "volume apply", "volume rm",
+})  # fmt: skip
+_PREVIEWS = ("only_plan", "only_print", "only_wait", "dry_run", "list")
+# Besides flags and numbers, only these parameters are recorded. Others may hold data or secrets.
+_SUBJECTS = ("name", "app", "group", "service", "package", "host", "node", "new_node", "nodes")
+_DETAILS = ("action", "at", "directory", "end", "file", "only", "release", "source", "start", "target", "version")
+
+
+def is_recorded_here(command: str, parameters: Mapping[str, Any]) -> bool:
+    """Whether `hw` itself records this invocation."""
+    if any(parameters.get(name) for name in _PREVIEWS):
+        return False
+    if command == "backup":
+        return any(parameters.get(name) for name in ("kit", "revoke", "maintain"))
+    if command in ("upgrade", "rollback"):
+        return parameters.get("app") == "headworks"
+    return command not in READ_ONLY and command not in RECORDED_BY_API
+
+
+def command_name(context: click.Context) -> str:
+    """The current name of a command, such as `topic rm`."""
+    from headworks import deprecations
+
+    words = []
+    while context.parent is not None:
+        words.insert(0, str(context.command.name))
+        context = context.parent
+    name = " ".join(["hw", *words])
+    return (deprecations.COMMANDS[name].by if name in deprecations.COMMANDS else name).removeprefix("hw ")
+
+
+class CommandRecord:
+    """The history entry of one invocation. It begins when the command selects its home."""
+
+    def __init__(self) -> None:
+        self._change: DirectChange | None = None
+        self._is_expected = False
+
+    def begin(self, home: Path) -> None:
+        """Begin the entry if the running command needs one. Idempotent."""
+        context = click.get_current_context(silent=True) if self._is_expected else None
+        if context is None or isinstance(context.command, click.Group):
+            return
+        self._is_expected = False
+        if is_recorded_here(name := command_name(context), context.params):
+            from headworks.client.changes import DirectChange
+
+            subjects = [word for key in _SUBJECTS for word in _words(context.params.get(key))]
+            self._change = DirectChange(home, name, subjects, details=" ".join(_details(context)))
+            self._change.begin()
+
+    def finish(self, outcome: str, error: str = "") -> None:
+        """Record the outcome, unless that has already happened."""
+        change, self._change = self._change, None
+        if change is not None:
+            change.finish(outcome, error)
+
+    @contextmanager
+    def recording(self) -> Iterator[None]:
+        """Record the outcome of the command that runs in this block."""
+        self._is_expected = True
+        try:
+            yield
+        except BaseException as error:
+            self.finish(*_outcome(error))
+            raise
+        finally:
+            self._is_expected = False
+        self.finish("done")
+
+
+def _outcome(error: BaseException) -> tuple[str, str]:
+    if isinstance(error, Error | click.ClickException):
+        is_refusal = isinstance(error, Refused | Denied | NotFound | Conflict | click.UsageError)
+        return "refused" if is_refusal else "failed", error.message
+    if isinstance(error, click.exceptions.Exit) and error.exit_code not in (Exit.TIMEOUT, Exit.INTERRUPTED):
+        return ("failed", f"exit status {int(error.exit_code)}") if error.exit_code else ("done", "")
+    if isinstance(
+        error, click.exceptions.Exit | click.Abort | KeyboardInterrupt | SystemExit | OutputClosed | BrokenPipeError
+    ):
+        return "interrupted", ""
+    return "failed", type(error).__name__
+
+
+def _details(context: click.Context) -> Iterator[str]:
+    for parameter in context.command.params:
+        name = parameter.name or ""
+        value, option = context.params.get(name), parameter.opts[-1:] if isinstance(parameter, click.Option) else []
+        if not value or context.get_parameter_source(name) is not click.core.ParameterSource.COMMANDLINE:
+            continue
+        if value is True:
+            yield from option
+        elif name == "command":  # arguments may be passwords in any form
+            yield from (*value[0].split()[:1], *(["…"] if value[1:] else []))
+        elif name in _DETAILS or isinstance(value, int | float):
+            yield from (*option, *_words(value))
+
+
+def _words(value: Any) -> list[str]:
+    from headworks.foundation.addresses import strip_credentials
+
+    words = map(str, value if isinstance(value, tuple | list) else [value] if value else [])
+    return [strip_credentials(word) if "://" in word else word for word in words]

@@ -1,0 +1,220 @@
+"""Flattens specs to values by configuration key, such as `stop.grace` → `10s`.
+
+A field's key is its name without `_s` or `_bytes`, unless `_KEYS` renames it or `_configured` restructures it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Collection, Iterator, Mapping
+from functools import cache
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from headworks.config.reading.value_parsers import size_text
+from headworks.connectors.device_lists import unpack
+from headworks.foundation.durations import duration_text
+from headworks.model.placement import NodeChoice
+from headworks.model.triggers import Trigger
+from headworks.names import short
+from headworks.streams.kafka.connection import ClusterConnection
+
+# By struct and field. An empty key puts a value, or the fields of a struct, directly under the parent's key.
+_KEYS: dict[str, dict[str, str]] = {
+    "PlatformSpec": {"name": "platform"},
+    "UnitSpec": {
+        "triggers": "trigger", "reload_signal": "reload", "cpus": "cpu_affinity", "resources": "limits",
+        "container": "", "stage": "", "bindings": "bind", "streams": "engines.streams", "provides": "use",
+        "more_ports": "publish.more", "peer_ports": "publish.peers", "on_apply": "trigger.on-apply",
+        "content": "files", "follows": "depends_on",
+    },
+    "StageSpec": {
+        "source": "from", "targets": "to", "program": "command", "devices": "hosts", "lookups": "lookup", "rule": "",
+    },
+    "StateSpec": {"size_bytes_max": "max_size"},
+    "RuleSpec": {"silent_s": "silent_for", "forget_s": "forget_after"},
+    "Container": {"shm_bytes": "shm_size", "user": "image.user", "directory": "image.directory"},
+    "Provision": {"recipe": ""},
+    "Binding": {"client": ""},
+    "Client": {"namespace": "app"},
+    "Restart": {"burst": "intensity.count", "interval_s": "intensity.interval"},
+    "Ready": {"kind": "", "pattern": "log", "probe": ""},
+    "Logs": {"keep_s": "keep_for"},
+    "ServiceProxy": {
+        "host": "listen.host", "port": "listen.port", "body_bytes_max": "max_body", "redirect_port": "redirect",
+    },
+    "TopicSpec": {
+        "retention_s": "retention", "retention_bytes": "retention.size", "fixed_retention": "retention.explicit",
+    },
+    "TopicSchema": {"text": "file"},
+    "BrokerSpec": {"certificate": "tls.certificate", "key": "tls.key"},
+    "ClusterConnection": {
+        **{key: f"tls.{key}" for key in ("ca", "certificate", "key", "key_password", "check_host")},
+        **{key: f"sasl.{key}" for key in ("mechanism", "username", "password")},
+    },
+    "FinishBy": {"at": ""},
+    "Cron": {"expression": "cron", "offset_s": "spread", "days": ""},
+    "Every": {"offset_s": "spread", "pause": "from"},
+    "DayRule": {"run": "days", "exclude": "except"},
+    "Calendar": {"added": "dates", "removed": "without"},
+    "Hours": {"window": "calendar"},
+    "After": {"units": "after"},
+    "StoreChange": {"prefix": "change"},
+    "File": {"folder": "path.directory", "pattern": "path.pattern"},
+    "VolumeSpec": {"block": "kind"},
+}  # fmt: skip
+_SECTIONS = {"Data": "data", "File": "file"}  # triggers whose fields are nested in the file
+# Fields that only repeat other settings.
+_DERIVED = {
+    "StageSpec": ("wiring", "instances"),
+    "RuleSpec": ("name",),
+    "Cron": ("seed",),
+    "Binding": ("variables", "dependencies", "templates"),
+    "Client": ("unit",),
+    "Probe": ("kind",),
+    "DashboardSpec": ("name",),
+    "VolumeSpec": ("name",),
+    "TopicSpec": ("name", "origin"),
+}
+
+
+class Value(NamedTuple):
+    """`raw` is comparable, and `shown` is a string or the words of a list. A section has the raw value `SECTION`."""
+
+    raw: Any
+    shown: str | tuple[str, ...]
+    is_default: bool = False
+
+
+SECTION = object()
+Values = dict[str, Value]
+
+
+def values_of(spec: Struct, fields: Collection[str] | None = None) -> Values:
+    """The values of a spec, or of some of its fields. Empty values are omitted."""
+    return dict(_struct_values("", spec, fields))
+
+
+def mapping_values(settings: Mapping[str, Any]) -> Values:
+    """The values of a declaration that is stored as written."""
+    return dict(_values("", "", settings))
+
+
+@cache
+def defaults_of(struct: type[Struct]) -> dict[str, Any]:
+    """The default of each field; `msgspec.NODEFAULT` if it is required."""
+    return {
+        field.name: field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+        for field in msgspec.structs.fields(struct)
+    }
+
+
+def _struct_values(prefix: str, spec: Any, fields: Collection[str] | None = None) -> Iterator[tuple[str, Value]]:
+    struct = type(spec).__name__
+    prefix = join_key(prefix, _SECTIONS.get(struct, ""))
+    for field, default in defaults_of(type(spec)).items():
+        if field in _DERIVED.get(struct, ()) or (fields is not None and field not in fields):
+            continue
+        key = _KEYS.get(struct, {}).get(field, field.removesuffix("_s").removesuffix("_bytes"))
+        if (struct, field) == ("Probe", "target"):
+            key = spec.kind
+        elif (struct, field) == ("PanelSpec", "field"):
+            key = "trend.field" if spec.trend else "value"
+        value = getattr(spec, field)
+        if key and default is None and isinstance(value, Struct):
+            yield join_key(prefix, key), Value(SECTION, "enabled")
+        for path, item in _values(join_key(prefix, key), field, _configured(f"{struct}.{field}", value)):
+            yield path, item._replace(is_default=True) if value == default else item
+
+
+def _configured(field: str, value: Any) -> Any:
+    """Convert a field that is not stored in the form in which it is written."""
+    match field:
+        case "UnitSpec.streams":
+            value = _streams(value)
+        case "PlatformSpec.engines":
+            value = {**value, "streams": _streams(value.get("streams", "embedded"))}
+        case "PlatformSpec.dashboards":
+            value = {dashboard.name: dashboard for dashboard in value}
+        case "UnitSpec.depends_on" | "UnitSpec.follows":
+            key = "follow" if field == "UnitSpec.follows" else "condition"
+            value = {short(unit): {key: setting} for unit, setting in value.items()}
+        case "StageSpec.devices" | "StageSpec.tags":
+            value = {row["name"]: {**row, "name": None} for row in unpack(value)}
+        case "StageSpec.fields":
+            value = {name.removeprefix("$"): definition for name, definition in value}
+        case "TopicSpec.retention_s" if value is None:
+            value = math.inf
+        case _ if value is not None and field in _FORMATS:
+            value = _FORMATS[field](value)
+    return value
+
+
+def _streams(address: str) -> Any:
+    return ClusterConnection.from_url(address) if address.startswith("kafka://") else address
+
+
+def times_text(seconds: tuple[int, ...]) -> list[str]:
+    """Format times of day as `06:00`, with seconds only if they are set."""
+    return [f"{at // 3600:02}:{at % 3600 // 60:02}" + (f":{at % 60:02}" if at % 60 else "") for at in seconds]
+
+
+def weekdays_text(mask: int) -> str:
+    """Format a bit mask of weekdays as `Mo Tu`."""
+    return " ".join(name for bit, name in enumerate(("Su", "Mo", "Tu", "We", "Th", "Fr", "Sa")) if mask >> bit & 1)
+
+
+_FORMATS: dict[str, Any] = {
+    "UnitSpec.umask": "{:03o}".format,
+    "UnitSpec.content": lambda digest: digest[:12],
+    "Watch.files": lambda files: [directory + pattern for directory, pattern in files],
+    "Calendar.weekdays": weekdays_text,
+    "Cron.blackouts": lambda blackouts: list(map(str, blackouts)),
+    "Every.pause": lambda pause: "end" if pause else "clock",
+    "VolumeSpec.block": lambda block: "block" if block else "filesystem",
+    "OutboundSettings.ca": lambda pem: pem and f"sha256:{hashlib.sha256(pem.encode()).hexdigest()[:12]}",
+    **dict.fromkeys(("Window.start", "Window.stop", "Window.restart"), times_text),
+}
+
+
+def _values(key: str, field: str, value: Any) -> Iterator[tuple[str, Value]]:
+    if isinstance(value, NodeChoice):
+        yield key, Value(value, str(value))
+    elif isinstance(value, Trigger) and not value.__struct_fields__:
+        yield key, Value(value, str(value.__struct_config__.tag))
+    elif isinstance(value, Struct):
+        yield from _struct_values(key, value)
+    elif isinstance(value, Mapping):
+        for name, item in value.items():  # an empty variable differs from an unset one
+            path = join_key(key, str(name))
+            yield from [(path, Value("", '""'))] if item == "" else _values(path, "", item)
+    elif isinstance(value, tuple | list | frozenset):
+        items = tuple(sorted(value) if isinstance(value, frozenset) else value)
+        if items and isinstance(items[0], Struct | Mapping):
+            for index, item in enumerate(items):
+                yield from _values(f"{key}[{index}]" if index else key, field, item)
+        elif items:
+            yield key, Value(items, tuple(map(str, items)))
+    elif value not in (None, "", msgspec.UNSET):
+        yield key, scalar_value(field, value)
+
+
+def scalar_value(field: str, value: Any) -> Value:
+    """The field's name identifies durations and sizes."""
+    if isinstance(value, bool):
+        return Value(value, str(value).lower())
+    if value == math.inf:
+        return Value(value, "forever")
+    if field.endswith("_s"):
+        return Value(value, duration_text(value) if value else "0")
+    if "_bytes" in field:
+        return Value(value, size_text(int(value)))
+    return Value(value, f"{value:.12g}" if isinstance(value, float) else str(value))
+
+
+def join_key(*parts: str) -> str:
+    """Join the non-empty parts of a key."""
+    return ".".join(filter(None, parts))

@@ -1,0 +1,127 @@
+"""Every configuration key appears in the plan. A new key needs a change in plan_keys.yaml."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from headworks.cli.plan_output import plan_lines
+from headworks.cli.text import Display
+from headworks.config import Checks, load, plan
+from headworks.config.deployed_app import PlatformContext, load_app
+from headworks.config.reading.diagnostics import ConfigError
+from headworks.config.schema.describe import json_schema
+from headworks.model.specs import PlatformSpec
+from support.certificates import self_signed
+
+GROUPS = yaml.safe_load(Path(__file__).with_name("plan_keys.yaml").read_text())
+SAME_KEYS = {"AppAlerts": "Alerts", **dict.fromkeys(("Class", "Service", "Task", "Stage"), "Unit")}
+NOT_IN_A_SPEC = {
+    "Platform.version": "has only one valid value",
+    "Platform.app": "selects the app that is compared",
+    "Platform.secrets": "generates missing secrets, and changes no existing one",
+    "Unit.nodes": "is part of a replicated service's definition; see test_setting_changes.py",
+    "Unit.test": "runs before a release is deployed",
+    **dict.fromkeys(
+        (f"Platform.{key}" for key in ("release", "build", "build_env", "test", "shared", "skip_ignored", "keep")),
+        "prepares the files of a release, which the plan shows as `files`",
+    ),
+}
+APP = yaml.safe_load("""
+vars: {v: a}
+classes: {c: {nice: 1}, d: {nice: 5}}
+calendars: {workdays: {weekdays: [mon, tue, wed]}, holidays: {dates: "2030-01-01"}}
+topics: {t: {}, u: {}, w: {compact: true}, x: {}}
+services:
+  web: {class: c, command: [sh, "${v}"]}
+  other: {command: [sh]}
+tasks:
+  job: {command: [sh]}
+""")
+PLATFORM = {"platform": "p", "pools": {"p": 1}, "stages": {"feed": {"from": "mqtt://m/a", "to": "x"}}}
+FILES = {
+    "a.env": "A=1\n",
+    "b.env": "A=2\n",
+    "a.json": '{"type": "object", "version": "2.0"}',
+    "b.json": '{"type": "object", "version": "2.1"}',
+    "a.csv": "name,address,type\nc,40001,uint16\n",
+    "b.csv": "name,address,type\nc,40002,uint16\n",
+    "days.txt": "2030-03-01\n",
+    "more.yaml": "services: {more: {command: [sh]}}\n",
+}
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    path = tmp_path_factory.mktemp("home") / "modules/shop/version/1"
+    path.mkdir(parents=True)
+    for name, text in FILES.items():
+        (path / name).write_text(text)
+    for name in "ab":
+        certificate, marker, key = self_signed(name, -1, 99).partition("-----BEGIN PRIVATE")
+        (path / f"{name}.pem").write_text(certificate)
+        (path / f"{name}.key").write_text(marker + key)
+    return path
+
+
+def merged(base: Any, overlay: Any) -> Any:
+    if not (isinstance(base, dict) and isinstance(overlay, dict)):
+        return overlay
+    return base | {key: merged(base.get(key), value) for key, value in overlay.items()}
+
+
+def spec_with(directory: Path, group: dict[str, Any], change: dict[str, Any]) -> PlatformSpec:
+    nested: Any = group.get("with", {}) | change
+    tree = merged(APP | ({"app": "shop"} if group.get("app") else PLATFORM), group.get("file", {}))
+    if nested:
+        for key in filter(None, reversed(group["at"].split("."))):
+            nested = [nested] if key == "0" else {key: nested}
+        tree = merged(tree, nested)
+    (directory / ("app.yaml" if group.get("app") else "platform.yaml")).write_text(json.dumps(tree))
+    try:
+        return loaded_spec(directory, is_app=group.get("app", False))
+    except ConfigError as error:
+        pytest.fail(error.render())
+
+
+def loaded_spec(directory: Path, *, is_app: bool) -> PlatformSpec:
+    if is_app:
+        platform = PlatformSpec("p", {}, {"streams": "embedded"})
+        return load_app(directory, PlatformContext(platform, str(directory.parents[3]), True), Checks()).spec
+    return load(directory).spec
+
+
+@pytest.mark.parametrize(
+    ("group", "key"),
+    [pytest.param(group, key, id=f"{group['section']}.{key}") for group in GROUPS for key in group["set"]],
+)
+def test_a_changed_key_is_in_the_plan(group: dict[str, Any], key: str, directory: Path) -> None:
+    change = {key: group["set"][key], **group.get("needs", {})}
+    planned = plan(spec_with(directory, group, {}), spec_with(directory, group, change))
+    expected = re.escape(group.get("as", {}).get(key, key))
+    matches = [setting for setting in planned.settings if re.search(rf"(^|\.){expected}($|[.\[])", setting.key)]
+    assert planned.changed and matches, list(map(str, planned.settings))
+    assert str(matches[0]).partition(": ")[2] in "\n".join(plan_lines(planned, Display(0, None, False, False)))
+
+
+def schema_keys() -> Iterator[tuple[str, bool]]:
+    """Each key, and whether it is a section whose own keys are listed too."""
+    for schema in (json_schema("platform"), json_schema("app")):
+        for name, section in {"Platform": schema, **schema["$defs"]}.items():
+            for key, definition in section.get("properties", {}).items():
+                yield f"{SAME_KEYS.get(name, name)}.{key}", '"$ref"' in json.dumps(definition)
+
+
+def test_every_key_of_the_schema_is_changed() -> None:
+    covered = {f"{group['section']}.{key}" for group in GROUPS for key in group["set"]} | NOT_IN_A_SPEC.keys()
+    places = {part for group in GROUPS for part in group["at"].split(".")}
+    keys = dict(schema_keys())
+    entered = {key for key, is_section in keys.items() if is_section and key.partition(".")[2] in places}
+    assert keys.keys() - covered - entered == set()
+    assert covered - keys.keys() == set()
