@@ -15,6 +15,7 @@ from typing import IO, Any
 
 import click
 
+from headworks.cli.recorded_commands import CommandRecord
 from headworks.cli.text import Display, wrap_line
 from headworks.client import OUTAGE_TIMEOUT_S, Client, Shape
 from headworks.client.find_home import find_home, label
@@ -45,6 +46,7 @@ class CliContext:
         self.stays_root = False  # for commands that change the machine, not only the home
         self.may_start = False  # for commands that start the platform: only root can start a system service
         self.switched_user = ""  # the user that root has switched to
+        self.record = CommandRecord()
         self.move = False  # whether this directory may take over another directory's platform
 
     @property
@@ -64,6 +66,7 @@ class CliContext:
                     keep_right_to_start(home)
                 become(user)
                 self.switched_user = user.pw_name
+        self.record.begin(self._homes[self.home_given])
         return self._homes[self.home_given]
 
     @property

@@ -141,7 +141,8 @@ class Commands(click.Group):
     def invoke(self, ctx: click.Context) -> Any:
         """Turn a broken pipe into OutputClosed, which is not a failure; click would exit with status 1."""
         try:
-            return super().invoke(ctx)
+            with ctx.ensure_object(CliContext).record.recording():
+                return super().invoke(ctx)
         except BrokenPipeError:
             raise OutputClosed from None
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import Any
 
+from headworks.client.change_origin import origin_header
 from headworks.errors import Denied, Unavailable, from_dict
 from headworks.foundation import http_client, sockets
 
@@ -57,10 +58,12 @@ def exchange(
     is_away: Callable[[], bool] = lambda: False,
 ) -> tuple[int, bytes]:
     """Return the response's status and body, or raise Unavailable. For `is_away`, see `http_client.exchange`."""
-    target = Acting.target(target)
+    message = http_client.request(
+        method, Acting.target(target), body, origin="" if method == "GET" else origin_header()
+    )
     with connect(path, timeout_s) as connection:
         try:
-            return http_client.exchange(connection, http_client.request(method, target, body), timeout_s, is_away)
+            return http_client.exchange(connection, message, timeout_s, is_away)
         except TimeoutError as error:
             text = f"cannot get a response within {timeout_s:g} s"
             raise Unavailable(text, hint="the platform may be busy; try again", late=True) from error

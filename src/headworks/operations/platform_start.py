@@ -7,6 +7,7 @@ existing home, a start would bring back the units of the last configuration, so 
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -19,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from headworks.client import Client, new_config
 from headworks.client.boot import connect_to_boot, pid_of
+from headworks.client.change_origin import origin
 from headworks.client.responses import Config, Platform
 from headworks.errors import Error, Refused, Unavailable
 from headworks.foundation.disk_space import DISK_FULL
@@ -48,10 +50,12 @@ def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None)
     from headworks.foundation import files
 
     file = client.home / Layout.NEXT_CONFIG
+    origin_file = client.home / Layout.NEXT_CONFIG_ORIGIN
     via_file = early is not None or (pid_of(client.home) is None and file.parent.is_dir())
     if via_file:
         with suppress(OSError):  # on a full disk, it is applied after the start instead
             file.parent.mkdir(mode=0o700, exist_ok=True)
+            files.replace(origin_file, json.dumps(origin()).encode(), durable=False, shared=True)
             files.replace(file, msgspec.json.encode(new_config(loaded.spec, by)), durable=False, shared=True)
     try:
         platform_start = early.join() if early else None  # after the write: the system process may be waiting for it
@@ -59,6 +63,7 @@ def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None)
     finally:
         if via_file:
             with suppress(OSError):
+                files.remove(origin_file)
                 files.remove_durably(file)  # if it reappeared, it would override a later configuration
 
 

@@ -107,6 +107,7 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
     owner = _make_room(cli, home, options)
     response = restoring.restore(file, home)
     _hand_over(home, owner)
+    cli.record.begin(home)
     has_other_programs = _finish(cli, home, response, lambda name: None, options)
     placement = ConfigPlacement(home, msgspec.convert(response, Report), options["into"])
     if options["into"] is not None:
@@ -136,6 +137,7 @@ def _restore_from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> Non
             owner = _make_room(cli, home, options)
             response = fetching.restore_cut(restic, archive, home, progress) | {"file": "", "snapshot": cut.id}
         _hand_over(home, owner)
+        cli.record.begin(home)
         _continue_backups(cli, home, (kit, node_kit), restic, catalog)
         has_other_programs = _finish(
             cli, home, response, lambda name: fetching.fetch_fallback(restic, home, name, progress), options

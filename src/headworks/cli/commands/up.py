@@ -37,6 +37,7 @@ from headworks.cli.readiness import POLL_INTERVAL_S, wait_until_ready
 from headworks.cli.replicated_services import await_replicas, replica_lines, submit_replicas
 from headworks.client import Client, find_home
 from headworks.client.change_origin import note_revision
+from headworks.client.changes import record_change
 from headworks.client.responses import Platform, Units
 from headworks.config.reading.locate import file_of
 from headworks.errors import NotFound, Refused
@@ -154,6 +155,8 @@ def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyB
         warn_of_edits(cli.message, client)
         if options.has_run:
             warn_of_outdated(cli.message, client)
+    if not options.has_run:
+        record_change(client.home, "up")
 
 
 def _after_apply(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bool, detach: bool) -> None:
