@@ -58,6 +58,7 @@ def exec_in_unit(
     terminal = {variable: os.environ[variable] for variable in TERMINAL_VARIABLES if variable in os.environ}
     variables = {**terminal, **settings["env"], **(env or {})}
     podman = Podman(str(cli.home.absolute()))
+    cli.record.finish("started")
     _enter(settings, user_of(cli.home), keeps_directory=keeps_directory)
     if keeps_directory and not settings.get("container"):
         command = [resolve_unit_file(word, settings["directory"]) for word in command]
