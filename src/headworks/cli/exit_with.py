@@ -106,9 +106,14 @@ def run_until_end(cli: CliContext, client: Client, condition: ExitWith) -> NoRet
         code = _wait(cli, client, condition, follower, printer)
         stop_platform(cli)
         printer.print(follower.rest())
-    last = read_logs(cli.home, instances(cli.home), LogQuery(since=condition.since, tail=LAST_LINES_MAX, unread=True))
-    printer.print(line for line in last if line.offset < 0)  # the system process exited before reading these
+    print_unread(cli, printer, condition.since)
     raise click.exceptions.Exit(code)
+
+
+def print_unread(cli: CliContext, printer: Printer, since: float) -> None:
+    """Print the lines that the system process had not read when it exited."""
+    last = read_logs(cli.home, instances(cli.home), LogQuery(since=since, tail=LAST_LINES_MAX, unread=True))
+    printer.print(line for line in last if line.offset < 0)
 
 
 def _wait(cli: CliContext, client: Client, condition: ExitWith, follower: Follower, printer: Printer) -> int:

@@ -67,6 +67,11 @@ CLUSTER_TIMEOUT_S = 3.0  # how long `hw up -d` waits to learn whether a Kafka cl
 @move_option
 @click.option("-d", "--detach", is_flag=True, help="Return as soon as the units are starting.")
 @click.option("--wait", is_flag=True, help="Wait until all services are ready and all on-start tasks have finished.")
+@click.option(
+    "--foreground",
+    is_flag=True,
+    help="Follow all output, and stop the platform on SIGTERM or Ctrl-C. The default for PID 1.",
+)
 @click.option("--again", is_flag=True, help="Apply the file even if it was rolled back with `hw rollback`.")
 @click.option(
     "--exit-with",
@@ -95,6 +100,14 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     started_at, is_tied = time.time(), bool(options["exit_with"] or options["exit_with_any"])
     if is_tied and (detach or wait):
         raise click.UsageError("`--exit-with` cannot be combined with `-d` or `--wait`")
+    if options["foreground"] and (detach or wait):
+        raise click.UsageError("`--foreground` cannot be combined with `-d` or `--wait`")
+    is_init = os.getpid() == 1 and not (detach or wait)
+    is_foreground = not is_tied and (options["foreground"] or is_init)
+    if is_init:
+        from headworks.cli.init_process import continue_in_child
+
+        continue_in_child()
     if not cli.is_person and not (detach or wait):
         hint = "use `hw up -d --json` to return immediately, or `hw up --wait --json` to wait for readiness"
         raise Refused("cannot combine the live view with structured output", hint=hint)
@@ -109,6 +122,17 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     if is_tied and was_running:
         hint = f"stop it with `{find_home.command(client.home)} down`, or run a task with `hw run NAME`"
         raise Refused("cannot use --exit-with: the platform is already running", hint=hint)
+    if is_foreground:
+        from headworks.cli.exit_with import stopped_on_failure
+        from headworks.cli.foreground import run_in_foreground
+
+        if was_running:
+            hint = f"stop it with `{find_home.command(client.home)} down`, or follow its output with `hw logs -f`"
+            raise Refused("cannot run in the foreground: the platform is already running", hint=hint)
+        with stopped_on_failure(cli):
+            _start(cli, client, loaded, early, _Start(was_running, options["again"]))
+            run_in_foreground(cli, client, started_at)
+        return
     if is_tied:
         from headworks.cli.exit_with import ExitWith, check_names, run_until_end, stopped_on_failure
 
