@@ -99,7 +99,7 @@ def _call_with_timeout(
         connection.settimeout(max(0.001, min(interval_s, deadline - time.monotonic())))
         try:
             return operation()
-        except TimeoutError:
+        except socket.timeout:
             was_unavailable, unavailable = unavailable, is_unavailable()
             if unavailable or was_unavailable:  # it may have only just recovered
                 deadline = time.monotonic() + timeout_s

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import select
 from collections.abc import Sequence
-from typing import Protocol
+from typing import Protocol, Union
 
 WAIT_MS_MAX = 2**31 - 1  # the maximum for poll, about 24 days
 
@@ -20,7 +20,7 @@ class HasFileno(Protocol):
         """The file descriptor."""
 
 
-File = int | HasFileno
+File = Union[int, HasFileno]
 
 
 def ready(read: Sequence[File] = (), write: Sequence[File] = (), *, timeout_s: float | None) -> set[int]:

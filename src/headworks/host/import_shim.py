@@ -2,9 +2,10 @@
 `headworks/__init__.py` on the PYTHONPATH of units, next to `place.json`.
 
 An installed `headworks` takes precedence. Otherwise the platform's package is imported, and its environment is searched
-last for dependencies. That requires the same Python version; any other version re-executes as the unit's `python`,
-which has them all. This happens only during top-level imports, because a program that has started its work must not run
-twice. Old Python versions run this file too, so it avoids new syntax.
+last for dependencies. That requires the same Python version. The basic unit API has no dependencies and runs on
+Python 3.9. For anything else, another version re-executes as the unit's `python`, with a message. This happens only
+during top-level imports, because a program that has started its work must not run twice. Old Python versions run this
+file too, so it avoids new syntax.
 """
 
 import json
@@ -15,9 +16,15 @@ from importlib.util import module_from_spec
 from typing import Any, NoReturn
 
 _DIRECTORY = os.path.dirname(os.path.abspath(__file__))
+BASIC_OLDEST = [3, 9]
+BASIC_MODULES = (
+    "errors", "foundation", "foundation.durations", "foundation.http_client", "foundation.polling",
+    "foundation.sockets", "model", "model.report_limits", "unit", "unit.aio", "unit.calls", "unit.channel",
+    "unit.outbox", "unit.shared", "unit.websocket",
+)  # fmt: skip
 
 
-def _reexec(python: str) -> NoReturn:
+def _reexec(python: str, module: str) -> NoReturn:
     """Exec the platform's Python with the same arguments, keeping the PID."""
     on_stdin = sys.argv[:1] in ([], [""], ["-"])  # the script has already been consumed
     if on_stdin or any(frame.f_code.co_name != "<module>" for frame in _importers()):
@@ -26,6 +33,13 @@ def _reexec(python: str) -> NoReturn:
         )
     with open("/proc/self/cmdline", "rb") as file:
         argv = [os.fsdecode(argument) for argument in file.read().split(b"\0")[:-1]]
+    version = ".".join(map(str, sys.version_info[:2]))
+    print(
+        f"headworks: Python {version} ({sys.executable}) cannot import {module}; restarting the program with {python}, "
+        "which lacks the packages of that Python",
+        file=sys.stderr,
+        flush=True,
+    )
     os.execv(python, [python, *argv[1:]])
 
 
@@ -48,7 +62,17 @@ class _Needs:
         """Switch to the other Python if Headworks needs the module; other importers may have a fallback."""
         importer = next(_importers()).f_globals.get("__name__", "")
         if path is None and importer.startswith("headworks."):
-            _reexec(self._python)
+            _reexec(self._python, importer)
+
+
+class _NeedsNewer(_Needs):
+    """The first finder of a Python that can run only the basic unit API."""
+
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> None:
+        """Switch to the other Python before any other module of Headworks is compiled."""
+        package, _, module = name.partition(".")
+        if package == "headworks" and module and module not in BASIC_MODULES and PathFinder.find_spec(name, path):
+            _reexec(self._python, name)
 
 
 def _find() -> Any:
@@ -60,9 +84,11 @@ def _find() -> Any:
     with open(os.path.join(_DIRECTORY, "place.json"), encoding="utf-8") as file:
         settings = json.load(file)
     version = list(sys.version_info[:2])
+    if version < BASIC_OLDEST:
+        _reexec(settings["python"], "headworks")
     if version < settings["oldest"]:
-        _reexec(settings["python"])
-    if version == settings["version"]:
+        sys.meta_path.insert(0, _NeedsNewer(settings["python"]))
+    elif version == settings["version"]:
         sys.path.extend(settings["packages"])
     else:
         sys.meta_path.append(_Needs(settings["python"]))

@@ -11,8 +11,9 @@ await aio.shared("recipes").append({"name": "Stout"})
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+import math
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, TypeVar, overload
 
 from headworks import unit
@@ -26,9 +27,9 @@ __all__ = [
 ]  # fmt: skip
 
 
-async def pushes(of: Unit | None = None) -> AsyncGenerator[Push, None]:
-    """Yield messages from the platform indefinitely."""
-    source = of or unit.this_run
+@contextmanager
+def _arrivals(source: Unit) -> Iterator[asyncio.Event]:
+    """An event that each push sets."""
     loop, arrived = asyncio.get_running_loop(), asyncio.Event()
 
     def on_push() -> None:
@@ -39,23 +40,37 @@ async def pushes(of: Unit | None = None) -> AsyncGenerator[Push, None]:
 
     source.talker.listeners.append(on_push)
     try:
+        yield arrived
+    finally:
+        source.talker.listeners.remove(on_push)
+
+
+async def pushes(of: Unit | None = None) -> AsyncGenerator[Push, None]:
+    """Yield messages from the platform indefinitely."""
+    source = of or unit.this_run
+    with _arrivals(source) as arrived:
         while True:
             arrived.clear()
             while (push := source.next_push(0)) is not None:
                 yield push
             await arrived.wait()
-    finally:
-        source.talker.listeners.remove(on_push)
 
 
 async def next_push(timeout_s: float | None = None) -> Push | None:
     """Async version of `unit.next_push`."""
-    try:
-        async with asyncio.timeout(timeout_s):
-            async with aclosing(pushes()) as stream:
-                return await anext(stream)
-    except TimeoutError:
-        return None
+    loop = asyncio.get_running_loop()
+    deadline = math.inf if timeout_s is None else loop.time() + timeout_s
+    with _arrivals(unit.this_run) as arrived:
+        while (push := unit.this_run.next_push(0)) is None:
+            timer = loop.call_at(deadline, arrived.set)
+            try:
+                await arrived.wait()
+            finally:
+                timer.cancel()
+            arrived.clear()
+            if loop.time() >= deadline:
+                return unit.this_run.next_push(0)
+        return push
 
 
 async def read(*names: str) -> dict[str, Reading]:

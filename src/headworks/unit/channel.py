@@ -71,7 +71,7 @@ class Channel:
         self._pushes: deque[Push] = deque(maxlen=PUSHES_MAX)
         self._last_push_seq = 0
         self._thread: threading.Thread | None = None
-        self._wake_fd = -1
+        self._wake_fd = self._wake_writer = -1
         self._wakeup_pending = False  # a wakeup of the thread is pending
         self._flushes_requested = self._flushes_acknowledged = 0  # flush requests, and how many are acknowledged
         self._closed = threading.Event()
@@ -89,14 +89,15 @@ class Channel:
 
     def _wake_thread(self) -> None:
         if self._thread is None:
-            self._wake_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-            weakref.finalize(self._changed, os.close, self._wake_fd).atexit = False
+            self._wake_fd, self._wake_writer = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+            for descriptor in (self._wake_fd, self._wake_writer):
+                weakref.finalize(self._changed, os.close, descriptor).atexit = False
             self._thread = threading.Thread(target=self._run, name="headworks", daemon=True)
             self._thread.start()
             atexit.register(self._flush_at_exit, os.getpid())
         if not self._wakeup_pending:
             self._wakeup_pending = True
-            os.eventfd_write(self._wake_fd, 1)
+            os.write(self._wake_writer, b"\0")
 
     def next_push(self, timeout_s: float | None) -> Push | None:
         """The next push, or None on timeout."""
@@ -194,7 +195,7 @@ class Channel:
             with self._changed:
                 if self._wakeup_pending:
                     self._wakeup_pending = False
-                    os.eventfd_read(self._wake_fd)
+                    os.read(self._wake_fd, 64)
                 messages, reports = self.outbox.take(), list(self.outbox.reports)[:1]
                 is_drained = self.outbox.is_empty and len(self.outbox.reports) == len(reports)
                 flush_due = self._flushes_requested if is_drained else flush_sent

@@ -18,7 +18,7 @@ from collections import deque
 from contextlib import suppress
 from math import isfinite
 from operator import index
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Union
 
 from headworks.errors import Refused
 from headworks.model.report_limits import KINDS, value_fault
@@ -33,7 +33,7 @@ BATCH_SIZE = 500  # readings in one message
 SHOWN_MAX = 60  # characters of a name in an error message
 
 _SCALAR_TYPES = frozenset({float, int, bool, str, type(None)})
-Scalar = float | int | bool | str | None
+Scalar = Union[float, int, bool, str, None]
 Reading = tuple[str, Scalar, float, str]  # name, value, time, quality
 
 
@@ -180,7 +180,7 @@ def _to_scalar(name: str, value: Any) -> Scalar:
         return str.__str__(value)
     with suppress(TypeError):
         return index(value)
-    if not isinstance(value, bytes | bytearray):  # float() would parse them
+    if not isinstance(value, (bytes, bytearray)):  # float() would parse them
         with suppress(TypeError, ValueError, OverflowError):
             return float(value)
     hint = f"{KINDS}; set each field as a separate value, or send json.dumps(…)"

@@ -29,7 +29,7 @@ print(topics.__name__, sys.prefix, sys.argv[1:])
     [
         ({}, ["own", "own"]),
         ({"version": [3, 99]}, ["own", "python", "python"]),  # what is compiled is of use for one version only
-        ({"oldest": [3, 99]}, ["python", "python"]),
+        ({"oldest": [3, 99]}, ["own", "python", "python"]),
     ],
     ids=["same version", "another version", "too old"],
 )
@@ -45,7 +45,7 @@ def test_any_python_can_import_headworks(
     about.write_text(json.dumps({**json.loads(about.read_text()), **place}))
     command, env = [f"{own}/bin/python", "-u", program, "two words"], {"PYTHONPATH": folders.modules}
     done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
-    assert done.stderr == ""
+    assert done.stderr.count("restarting the program") == done.stderr.count("\n") == ("python" in prefixes)
     told = [line.split(" ", 2) for line in done.stdout.splitlines()]
     assert [Path(prefix).name for _, prefix, *_ in told] == prefixes
     assert told[-1][2] == "['two words']"
