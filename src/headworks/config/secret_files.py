@@ -12,7 +12,7 @@ import os
 import re
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import msgspec
@@ -25,6 +25,7 @@ from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.secrets import SecretCopy, SecretVersion, next_version
 
+_UNAPPLIED = ".unapplied"
 _ABSENT = "absent"  # the fingerprint of a removed secret
 
 
@@ -109,6 +110,25 @@ class SecretFiles:
         if not re.fullmatch(f"[0-9a-f]{{{2 * GENERATED_BYTES}}}", value):
             hint = f"run `hw secret set {name}` to enter a new value, or add `--generate` for a random one"
             raise Refused(f"cannot rotate the secret {name}: Headworks did not generate it", hint=hint)
+
+    def is_in_effect(self, name: str, value: str) -> bool:
+        """Whether a secret has this value, and `hw secret sync` owes its users no restart."""
+        with suppress(Refused):
+            if (current := read_secret(str(self._home), name)) is None or (self._versions / _UNAPPLIED / name).exists():
+                return False
+            is_same_line = "\n" not in current and value.rstrip("\r\n") == current
+            return is_same_line or value.encode() == (self._values / name).read_bytes()
+        return False
+
+    def set_unapplied(self, name: str, is_unapplied: bool) -> None:
+        """Record durably whether the users of a secret may still have its old value."""
+        path = self._versions / _UNAPPLIED / name
+        with self._locked():
+            path.parent.mkdir(mode=0o700, exist_ok=True)
+            if is_unapplied:
+                files.replace(path, b"", durable=True, shared=True)
+            else:
+                files.remove_durably(path)
 
     def new_lineage(self) -> str:
         """The nodes of a cluster agree on this lineage, so `hw secret set` also supersedes copies on offline nodes."""

@@ -15,12 +15,13 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import home_option, output_options, timeout
 from headworks.cli.progress import until_closed
 from headworks.cli.text import Display, columns
-from headworks.client import CHANGE_S
+from headworks.client import CHANGE_S, Answer
 from headworks.client.find_home import is_running
 from headworks.client.responses import SecretChange, SecretCopies, SecretEntry, SecretList
 from headworks.config.reading.text_files import FILE_BYTES_MAX
 from headworks.config.secret_files import SecretFiles, check_name, check_value, random_value
-from headworks.errors import Error, NotFound, Refused
+from headworks.config.secret_input import INPUT_BYTES_MAX, parse_secrets
+from headworks.errors import Denied, Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.home import Layout
 from headworks.model import secrets
@@ -87,6 +88,58 @@ def rotate(cli: CliContext, /, name: str, **options: Any) -> None:
     files = SecretFiles(cli.home)
     files.check_rotatable(name)
     _set(cli, name, random_value(), local=files.copy(name).version is None, **options)
+
+
+@secret.command()
+@_force
+@timeout
+@output_options
+@click.pass_obj
+def sync(cli: CliContext, force: bool, timeout_s: float | None) -> None:
+    """Set the secrets of a JSON object on stdin, if they differ.
+
+    The users of changed secrets are restarted once, after all values are set. Other secrets are left alone. If the
+    command fails, running it again completes the restarts.
+    """
+    if sys.stdin.isatty():
+        raise Refused("cannot read secrets from a terminal", hint="run `hw secret sync < secrets.json`")
+    values, files = parse_secrets(sys.stdin.buffer.read(INPUT_BYTES_MAX + 1)), SecretFiles(cli.home)
+    unchanged = {name for name in _settled_names(cli) & values.keys() if files.is_in_effect(name, values[name])}
+    changes, affected = list[SecretChange](), dict[str, int]()
+    cli.home.mkdir(mode=home_mode(), parents=True, exist_ok=True)
+    try:
+        for name in sorted(values.keys() - unchanged):
+            files.set_unapplied(name, True)
+            try:
+                changes.append(_store(cli, name, values[name], local=False, force=force, restart=True))
+            except Denied:
+                files.set_unapplied(name, False)
+                raise
+            affected |= changes[-1]["affected"]
+        if affected:
+            _restart(cli, affected, timeout_s)
+    except BaseException:
+        if names := ", ".join(change["name"] for change in changes):
+            cli.message(f"set {names}, but not all units use the new values yet; repeat this command", "red")
+        raise
+    for change in changes:
+        files.set_unapplied(change["name"], False)
+        _warn_of_pending(cli, change)
+    changed = [change["name"] for change in changes]
+    response: Answer = {"schema": "hw.secret-sync/1", "changed": changed, "unchanged": sorted(unchanged)}
+    lines = [*(f"set secret {name}" for name in changed), f"{len(changed)} changed, {len(unchanged)} unchanged"]
+    cli.show(response, lambda *_: lines, lambda _: changed)
+    if any(change["pending"] for change in changes):
+        raise click.exceptions.Exit(Exit.UNMET)
+
+
+def _settled_names(cli: CliContext) -> set[str]:
+    """The secrets that the caller may list, and on which the reachable nodes agree."""
+    if not is_running(cli.home):
+        return SecretFiles(cli.home).names()
+    entries = cli.client().fetch(SecretList, "GET", "/v1/secrets", timeout_s=CHANGE_S)["secrets"]
+    unsettled = {entry["name"] for entry in entries if entry["status"] not in ("shared", "local")}
+    return {entry["name"] for entry in entries} - unsettled
 
 
 @secret.command()
@@ -178,13 +231,7 @@ def _set(
     timeout_s: float | None,
     node: str | None = None,
 ) -> None:
-    check_value(name, value)
-    is_backup_key = node is None and _add_backup_key(cli, name, value)
-    if node is not None or is_running(cli.home):
-        body = {"value": value, "local": local, "force": force, "restart": not no_restart}
-        change = cli.client().fetch(SecretChange, "PUT", _path(name, node), body, timeout_s=CHANGE_S)
-    else:
-        change = _set_while_stopped(cli, name, value, local=local, restart=not no_restart)
+    change = _store(cli, name, value, local=local, force=force, restart=not no_restart, node=node)
     if change["affected"] and no_restart:
         cli.message("running units keep the old value until they restart", "yellow")
     elif change["affected"]:
@@ -194,9 +241,22 @@ def _set(
             _warn_of_pending(cli, change)
             cli.message(f"secret {name} is set, but not all units use it yet; see `hw secret ls` for its users", "red")
             raise
+    _report(cli, "set", change)
+
+
+def _store(
+    cli: CliContext, name: str, value: str, *, local: bool, force: bool, restart: bool, node: str | None = None
+) -> SecretChange:
+    check_value(name, value)
+    is_backup_key = node is None and _add_backup_key(cli, name, value)
+    if node is not None or is_running(cli.home):
+        body = {"value": value, "local": local, "force": force, "restart": restart}
+        change = cli.client().fetch(SecretChange, "PUT", _path(name, node), body, timeout_s=CHANGE_S)
+    else:
+        change = _set_while_stopped(cli, name, value, local=local, restart=restart)
     if is_backup_key:
         cli.message("the repository has the new key; run `hw backup --kit`, and replace your stored kit")
-    _report(cli, "set", change)
+    return change
 
 
 def _add_backup_key(cli: CliContext, name: str, value: str) -> bool:
