@@ -1,5 +1,5 @@
 # Forwards the per-minute averages to an external Kafka cluster: `hw up . -f uplink.yaml`.
-# Set your cluster's address below, and install the client with `pip install 'headworks[kafka]'`.
+# Set your cluster's address below. The client is in the extra `kafka`.
 
 version: 1
 

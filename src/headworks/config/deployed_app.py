@@ -71,6 +71,7 @@ class PlatformContext:
     pull_secrets: Callable[[str, Set[str], Set[str]], None] = lambda app, names, generated: None
     find_installation: Callable[[str], Installation | None] = lambda app: None  # the current settings of an app
     installation: Installation | None = None  # the settings to load the app with
+    is_offline: bool = False  # the home is temporary, so neither secrets nor this machine are checked
 
 
 @dataclass(frozen=True)

@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from importlib.util import find_spec
 from urllib.parse import parse_qsl
 
+from headworks import extras
+
 EMBEDDED = "embedded"
 CLIENTS = {  # scheme → the extra that it requires, and a module that shows whether the extra is installed
     "postgresql": ("postgresql", "psycopg"),
@@ -50,4 +52,4 @@ def missing_client(address: str) -> tuple[str, str] | None:
     extra, module = CLIENTS.get(scheme, ("", ""))
     if not module or find_spec(module) is not None:
         return None
-    return f"the {scheme} driver is not installed", f"pip install 'headworks[{extra}]'"
+    return f"the {scheme} driver is not installed", extras.install_command(extra)

@@ -109,6 +109,11 @@ def test_an_environment_is_made_once_and_again_when_something_is_wrong(clone: Pa
     moved = clone.rename(clone.parent / "moved")
     assert run(moved, "ps")[:2] == (0, "small ps\n")
 
+    (library,) = moved.glob(".venv/lib/python3.*")  # as after a distribution upgrade
+    library.rename(library.with_name("python3.1"))
+    _, out, err = run(moved, "ps")
+    assert out == "small ps\n" and "its Python has changed" in err and "(modbus,kafka,mqtt)" in err
+
     python = moved / ".venv" / "bin" / "python"  # half made, or its Python has gone
     python.unlink()
     python.symlink_to("/nowhere/python3")

@@ -66,8 +66,8 @@ def test_validation_reports_a_missing_extra() -> None:
     with site() as here:
         here.write('stages: {sensors: {from: "mqtt://127.0.0.1/#", to: raw}}\n')
         (here.root / "sitecustomize.py").write_text("import sys; sys.modules['paho'] = None")
-        done = here.hw("validate", env={"PYTHONPATH": str(here.root)})
-        assert done.code == 2 and "the extra `mqtt` is not installed" in done.err and "'headworks[mqtt]'" in done.err
+        done = here.hw("validate", env={"PYTHONPATH": str(here.root), "HEADWORKS_INSTALL_EXTRAS": "0"})
+        assert done.code == 2 and "the extra `mqtt` is not installed" in done.err and "paho-mqtt" in done.err
 
 
 def test_a_webhook_stores_every_accepted_request() -> None:

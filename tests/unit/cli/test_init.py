@@ -99,8 +99,9 @@ def test_all_examples_are_listed() -> None:
 def test_one_command_installs_the_missing_extras(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in ("paho", "duckdb"):
         monkeypatch.setitem(sys.modules, module, None)
+    monkeypatch.setenv("HEADWORKS_INSTALL_EXTRAS", "0")
     (command,) = missing(EXAMPLES["pipeline"])
-    assert command.endswith(" 'headworks[mqtt,query]'")
+    assert "paho-mqtt" in command and "duckdb" in command
 
 
 def test_the_pipeline_tutorial_shows_the_example() -> None:

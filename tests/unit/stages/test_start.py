@@ -34,4 +34,4 @@ def test_a_missing_extra_is_named(extra: str, package: str, target: str, monkeyp
         monkeypatch.delitem(sys.modules, module)
     with pytest.raises(Refused, match=f"the package {package} is not installed") as refused:
         deliveries_of(StageSpec("raw", (target,)), 1, threading.Event())
-    assert refused.value.hint.endswith(f" 'headworks[{extra}]'")
+    assert f" '{package}" in refused.value.hint

@@ -169,4 +169,4 @@ except Refused as error:
 """
     told = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     assert told.startswith("missing_package cannot use an external Kafka cluster")
-    assert "pip install 'headworks[kafka]'" in told
+    assert " 'confluent-kafka" in told

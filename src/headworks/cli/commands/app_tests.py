@@ -19,13 +19,13 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import output_options, timeout
 from headworks.client import Answer, Client
 from headworks.client.responses import Apps
-from headworks.errors import NotFound, Refused
+from headworks.errors import NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
 from headworks.foundation.sizes import pluralize
 from headworks.model.releases import source_label
 
 if TYPE_CHECKING:
-    from headworks.operations.releases.preparation import Source
+    from headworks.operations.releases.preparation import Source, Tested
 
 
 @click.command()
@@ -33,13 +33,14 @@ if TYPE_CHECKING:
 @click.argument("units", nargs=-1, metavar="[UNIT]...")
 @click.option("--deployed", is_flag=True, help="Test the deployed app even if a local directory has the same name.")
 @click.option("--pipelines", is_flag=True, help="Run only the pipeline tests of an app's directory.")
+@click.option("--offline", is_flag=True, help="Build and test an app without a platform or its secrets.")
 @click.option(
     "--config",
     "layers",
     metavar="FILE",
     multiple=True,
     type=click.Path(),
-    help="Use this platform.yaml for pipeline tests. Repeat it to add overlays.",
+    help="Use this platform.yaml for pipeline tests and --offline. Repeat it to add overlays.",
 )
 @timeout
 @output_options
@@ -51,6 +52,7 @@ def test(
     *,
     deployed: bool,
     pipelines: bool,
+    offline: bool,
     layers: tuple[str, ...],
     timeout_s: float | None,
 ) -> None:
@@ -73,7 +75,10 @@ def test(
     path = Path(source or ".")
     is_yaml = path.name.endswith(SUFFIX) or path.name in (*FILE_NAMES, *APP_FILES)
     has_tests = not deployed and bool(files_in(path) or file_in(path))
-    only_pipelines = pipelines or source is None or is_yaml or (has_tests and not has_app(path))
+    if offline and (deployed or not (path.is_dir() or is_yaml)):
+        raise click.UsageError("--offline requires a directory")
+    is_implied = source is None and not (offline and has_app(path))
+    only_pipelines = pipelines or is_implied or is_yaml or (has_tests and not has_app(path))
     if only_pipelines and (units or deployed):
         raise click.UsageError("UNIT and --deployed apply only to the `test:` commands of an app")
     more: Answer = {}
@@ -84,7 +89,10 @@ def test(
             raise click.exceptions.Exit(Exit.OK if report["passed"] else Exit.FAILED)
         cli.message(f"{pluralize(len(report['tests']), 'pipeline test')} passed; --pipelines skips the app's build")
         more = {"pipeline_tests": len(report["tests"])}
-    response = _test_app(cli, source or ".", units, deployed, timeout_s) | more
+    if offline:
+        response = _test_offline(cli, path, units, layers, timeout_s) | more
+    else:
+        response = _test_app(cli, source or ".", units, deployed, timeout_s) | more
     cli.show(response, lambda data, _: _result(data), lambda data: [data["release"]])
 
 
@@ -98,7 +106,14 @@ def _test_app(cli: CliContext, source: str, units: tuple[str, ...], deployed: bo
     from headworks.operations.releases.deployment import archive_source, platform_context
     from headworks.operations.releases.preparation import Source, run_tests
 
-    client, path = cli.client(), Path(source)
+    path = Path(source)
+    try:
+        client = cli.client()
+        context = platform_context(client)
+    except (NotFound, Unavailable) as error:
+        if path.is_dir():
+            error.hint = "; ".join(filter(None, (error.hint, "to test without a platform, add `--offline`")))
+        raise
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     if deployed or not path.exists():
         app_source = _current_release(client, source)
@@ -110,9 +125,24 @@ def _test_app(cli: CliContext, source: str, units: tuple[str, ...], deployed: bo
         else checked_archive(client.home, app_source.path)
     )
     with checked as (path, _):
-        tested = run_tests(
-            replace(app_source, path=path, deadline=deadline), platform_context(client), Listener(cli.message), units
-        )
+        tested = run_tests(replace(app_source, path=path, deadline=deadline), context, Listener(cli.message), units)
+    return _response(tested, app_source)
+
+
+def _test_offline(
+    cli: CliContext, directory: Path, units: tuple[str, ...], layers: tuple[str, ...], timeout_s: float | None
+) -> Answer:
+    from headworks.operations.listener import Listener
+    from headworks.operations.pipeline_tests.working_copy import offline_context
+    from headworks.operations.releases.preparation import Source, run_tests
+
+    deadline = None if timeout_s is None else time.monotonic() + timeout_s
+    source = Source(directory, os.path.normpath(directory), deadline=deadline)
+    with offline_context(directory, layers) as context:
+        return _response(run_tests(source, context, Listener(cli.message), units), source)
+
+
+def _response(tested: Tested, app_source: Source) -> Answer:
     return {
         "schema": "hw.test/1", "app": tested.app, "release": tested.release, "source": app_source.origin,
         "commands": tested.commands, "units": dict(tested.units),

@@ -168,7 +168,7 @@ def missing(example: Example) -> list[str]:
     Its programs run with the Python of Headworks. The command lists the extra's packages, because pip may not know
     where Headworks came from.
     """
-    if absent := [extra for extra in example.connector_extras if not extras.is_installed(extra)]:
+    if absent := [extra for extra in example.connector_extras if not extras.is_available(extra)]:
         return [extras.install_command(",".join(absent))]
     if not example.module or find_spec(example.module):
         return []

@@ -50,7 +50,7 @@ from headworks.operations.offsite.drill import scratch_home
 from headworks.operations.offsite.keys import is_outdated, key_in, store_key
 from headworks.operations.offsite.kit import Kit, keep_attachments, read_kit, restic_for
 from headworks.operations.offsite.restic import Restic
-from headworks.operations.services.downloads import reinstall_nginx
+from headworks.operations.services.downloads import reinstall_extras, reinstall_nginx
 from headworks.operations.times import clock, instant, last_moment
 
 WHOLE_HOME_OPTIONS = ("list", "dumps", "into", "replace")
@@ -309,6 +309,7 @@ def _finish(
     report, changed = msgspec.convert(response, Report), {}
     if home.stat().st_uid == os.geteuid():  # otherwise `hw up` installs them as the owner
         reinstall_nginx(cli.message, home)
+        reinstall_extras(cli.message, home)
         changed = new_machine.find_programs(home, report, cli.message)
     fallbacks = new_machine.choose_fallbacks(home, report, changed, always=options["dumps"])
     new_machine.use_fallbacks(home, report, fallbacks, fetch)

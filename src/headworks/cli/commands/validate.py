@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from headworks.cli.commands.configuration import files, print_warnings, read
+from headworks.cli.commands.configuration import files, layers, print_warnings, read
 from headworks.cli.context import CliContext, terminal_width
 from headworks.cli.options import output_options
 from headworks.client import Answer
@@ -19,13 +19,25 @@ from headworks.foundation.sizes import pluralize
 
 if TYPE_CHECKING:
     from headworks.config import Loaded
+    from headworks.config.deployed_app import PlatformContext
 
 
 @click.command()
 @files
+@click.option("--offline", is_flag=True, help="Check only the files: no secrets, programs, users or running platform.")
+@click.option(
+    "--config",
+    "platform_files",
+    metavar="FILE",
+    multiple=True,
+    type=click.Path(),
+    help="Check an app against this platform.yaml. Implies --offline. Repeat it to add overlays.",
+)
 @output_options
 @click.pass_obj
-def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
+def validate(
+    cli: CliContext, path: str | None, more: tuple[str, ...], offline: bool, platform_files: tuple[str, ...]
+) -> None:
     """Check a configuration without applying it.
 
     Reports all errors with their locations and exits with status 2 if there are any. PATH may also be a directory with
@@ -33,12 +45,24 @@ def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
 
     Also reports deprecated spellings, which do not affect the exit status.
     """
-    from headworks.config import ConfigError
+    from headworks.config import Checks, ConfigError, load
 
     app = None if path is None or more else app_directory(path)
+    offline = offline or bool(platform_files)
+    if offline and path is None and not more:
+        app = app_directory(".")
+    if platform_files and app is None:
+        raise click.UsageError("--config applies only to an app; use -f for the overlays of a platform")
     try:
-        loaded = read(cli, path, more) if app is None else _read_app(cli, app)
+        if app is not None:
+            loaded = _read_offline_app(app, platform_files) if offline else _read_app(app, _running_context(cli, app))
+        elif offline:
+            loaded = load(layers(path, more), checks=Checks(environment=dict(os.environ)))
+        else:
+            loaded = read(cli, path, more)
     except ConfigError as error:
+        if any("hw secret set" in problem.hint and "exist" in problem.message for problem in error.errors):
+            error.hint = "to check the files without their secrets, add `--offline`"
         if cli.is_program:
             report = {"schema": "hw.validate/1", "valid": False, "mistakes": error.detail["mistakes"]}
             cli.show(report, lambda *_: ())
@@ -69,23 +93,34 @@ def app_directory(path: str) -> str | None:
     return path if is_app else None
 
 
-def _read_app(cli: CliContext, directory: str) -> Loaded:
+def _running_context(cli: CliContext, directory: str) -> PlatformContext:
+    from headworks.config.deployed_app import PlatformContext
+    from headworks.model.specs import PlatformSpec
+    from headworks.operations.releases.deployment import platform_context
+
+    try:
+        return platform_context(cli.client())
+    except (NotFound, Unavailable):
+        cli.message("no platform is running, so the units and topics of other apps are unknown", "yellow")
+        return PlatformContext(PlatformSpec("platform", {}), os.path.abspath(directory))
+
+
+def _read_offline_app(directory: str, platform_files: tuple[str, ...]) -> Loaded:
+    from headworks.operations.pipeline_tests.working_copy import offline_context
+
+    with offline_context(Path(directory), platform_files) as context:
+        return _read_app(directory, context)
+
+
+def _read_app(directory: str, context: PlatformContext) -> Loaded:
     """Load an app as `hw deploy` would."""
     import msgspec
 
     from headworks.config import Checks, Loaded
-    from headworks.config.deployed_app import PlatformContext
     from headworks.model.digests import config_digest
-    from headworks.model.specs import PlatformSpec
-    from headworks.operations.releases.deployment import platform_context
     from headworks.operations.releases.preparation import load_shown
 
-    try:
-        context = platform_context(cli.client())
-    except (NotFound, Unavailable):
-        cli.message("no platform is running, so the units and topics of other apps are unknown", "yellow")
-        context = PlatformContext(PlatformSpec("platform", {}), os.path.abspath(directory))
-    checks = Checks(environment=dict(os.environ), home=context.home)
+    checks = Checks(environment=dict(os.environ), home=None if context.is_offline else context.home)
     app = load_shown(Path(directory).resolve(), directory, context, checks)
     spec = msgspec.structs.replace(app.spec, digest=config_digest(app.spec))
     paths = tuple(os.path.join(directory, file) for file in app.files)

@@ -22,6 +22,7 @@ from headworks.operations.applied_spec import applied_spec
 from headworks.operations.pipeline_tests.cases import SUFFIX, Case, files_in, read_cases
 from headworks.operations.pipeline_tests.execution import Execution
 from headworks.operations.pipeline_tests.working_copy import (
+    CONFIG_HINT,
     WorkingCopy,
     assumed_platform,
     has_app,
@@ -80,7 +81,7 @@ def _working_copy(directory: Path, layers: Sequence[str], home: str, cases: Iter
     try:
         return with_app(platform, directory, home)
     except ConfigError as error:
-        error.hint = "if the app uses topics, services or variables of its platform, add `--config PLATFORM.yaml`"
+        error.hint = CONFIG_HINT
         raise
 
 

@@ -48,3 +48,17 @@ def expand_build_env(home: str, env: Mapping[str, str]) -> tuple[dict[str, str],
         return {name: expand(text, read) for name, text in env.items()}, secrets
     except VariableError as error:
         raise Refused(f"cannot build: {error.message}", hint=error.hint) from None
+
+
+def offline_build_env(home: str, env: Mapping[str, str], own: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
+    """Like `expand_build_env`, but a variable whose secret is missing has its value in `own`, or stays unset."""
+    variables, secrets = dict[str, str](), list[str]()
+    for name, text in env.items():
+        try:
+            expanded, values = expand_build_env(home, {name: text})
+        except Refused:
+            expanded = {name: own[name]} if own.get(name) else {}
+            values = list(expanded.values())
+        variables |= expanded
+        secrets += values
+    return variables, secrets

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from urllib.parse import parse_qs
 
+from headworks import extras
 from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
 from headworks.config.reading.variables import late_references
@@ -25,7 +26,7 @@ def build_store(declared: Declared, written: str, checks: Checks) -> str:
         declared.refuse(KEY_PATH, message, hint)
         return address
     declared.deprecate_tls_options(KEY_PATH, parse_qs(address.partition("?")[2]))
-    if checks.machine and (missing := missing_client(address)):
+    if checks.machine and (missing := missing_client(address)) and not extras.can_install():
         declared.refuse(KEY_PATH, *missing)
     if checks.home is not None:
         for kind, name in late_references(address):

@@ -18,7 +18,6 @@ import resource
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,6 +26,7 @@ from msgspec import Struct
 from headworks import extras
 from headworks.config.building.pem_files import pem_problems
 from headworks.config.env_files import env_files_of, read_beforehand
+from headworks.config.needed_extras import TOLERATED, declared_extras
 from headworks.config.reading.variables import late_references, secrets_in
 from headworks.config.run_environment import SYSTEM_PATH, Finder, ProgramFinder, search_path, user_path
 from headworks.config.secrets import secret_hint, secret_problem
@@ -92,7 +92,9 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
         _check_rights(declared, spec, checks)
         _check_programs(declared, spec, checks, find)
         _check_stage_files(declared, spec)
-        missing_extras += [(declared, key, extra) for key, extra in _missing_extras(spec)]
+        missing_extras += [
+            (declared, key, extra) for key, extra in declared_extras(spec) if not extras.is_available(extra)
+        ]
         if spec.stage is not None and spec.stage.plugin and checks.home is not None:
             _check_plugin(declared, spec.stage.plugin, checks.home)
         if spec.cpus and spec.cpus[-1] >= cpu_count:
@@ -107,27 +109,11 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
     _report_extras(missing_extras)
 
 
-def _missing_extras(spec: UnitSpec) -> list[tuple[str, str]]:
-    """The extras that a unit lacks, each with the key that needs it."""
-    if spec.proxy is not None and spec.proxy.acme is not None and not extras.is_installed("acme"):
-        return [("proxy", "acme")]
-    if spec.stage is None:
-        return []
-    from headworks.connectors.table import connectors_of
-
-    return [
-        (key, extra)
-        for key, address, connector in connectors_of(spec.stage)
-        for extra in (connector.scheme.extra, *connector.more_extras(address))
-        if extra and not address.is_shared and not extras.is_installed(extra)
-    ]
-
-
 def _report_extras(missing: list[tuple[Declared, str, str]]) -> None:
-    """Suggest one command for all. The connectors of 0.1.0 get only a warning, as that version accepted them."""
+    """Suggest one command for all."""
     names = ",".join(sorted({extra for _, _, extra in missing}))
     for declared, key, extra in missing:
-        report = declared.warn if extra in ("kafka", "parquet", "postgresql") else declared.refuse
+        report = declared.warn if extra in TOLERATED else declared.refuse
         report((key,), f"the extra `{extra}` is not installed", extras.install_command(names))
 
 
@@ -277,8 +263,8 @@ def _check_smoke_tests(declared: Declared, spec: UnitSpec, *, has_java: bool) ->
         if test.kind == "jmx" and not has_java:
             hint = "run `apt install default-jre-headless`, or set JAVA_HOME in `env:`"
             declared.refuse(("upgrade", "smoke", index, "jmx"), "`jmx` requires `java`, which was not found", hint)
-        if test.kind == "sql" and test.address.startswith("postgres") and find_spec("psycopg") is None:
-            hint = "pip install 'headworks[postgresql]'"
+        if test.kind == "sql" and test.address.startswith("postgres") and not extras.is_available("postgresql"):
+            hint = extras.install_command("postgresql")
             declared.refuse(("upgrade", "smoke", index, "sql"), "the PostgreSQL driver is not installed", hint)
 
 

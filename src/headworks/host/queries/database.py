@@ -70,7 +70,7 @@ def main() -> int:
         try:
             import psycopg  # noqa: F401
         except ImportError:
-            print("the PostgreSQL driver is not installed; run pip install 'headworks[postgresql]'")
+            print("the PostgreSQL driver is not installed; it is in the extra `postgresql`")
             return 1
     try:
         if query.user:

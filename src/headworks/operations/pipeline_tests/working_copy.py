@@ -5,15 +5,18 @@ from __future__ import annotations
 import os
 import re
 import sys
+import tempfile
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
-from headworks.config import Checks, load
+from headworks.client import find_home
+from headworks.config import Checks, ConfigError, load
 from headworks.config.deployed_app import APP_FILES, PlatformContext, app_name, load_app
 from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.layers import read_app
@@ -25,6 +28,7 @@ from headworks.model.stages import StageSpec
 from headworks.stage.offline.runner import OfflineStage
 from headworks.stage.transforms.decoding import REGISTRY_VARIABLE
 
+CONFIG_HINT = "if the app uses topics, services or variables of its platform, add `--config PLATFORM.yaml`"
 _PRIVATE = re.compile(r"(?<!\$)\$\{(?:secret|file|label):(?:[^{}]|\{[^{}]*\})*\}")
 
 
@@ -105,3 +109,19 @@ def with_app(platform: PlatformSpec, directory: Path, home: str) -> WorkingCopy:
     return WorkingCopy(
         replace(platform, units=others | app.units, topics=platform.topics | app.topics), name, str(directory)
     )
+
+
+@contextmanager
+def offline_context(directory: Path, layers: Sequence[str]) -> Iterator[PlatformContext]:
+    """The platform of an app as its files describe it: `layers`, the nearest platform.yaml, or else an empty one."""
+    if not layers and (file := find_home.file_above(Path(os.path.abspath(directory)))):
+        layers = [str(file)]
+    platform = (
+        load_platform(layers).platform if layers else PlatformSpec("platform", {}, root=os.path.abspath(directory))
+    )
+    with tempfile.TemporaryDirectory(prefix="hw-offline-") as home:
+        try:
+            yield PlatformContext(platform, home, may_run_here=lambda _: False, is_offline=True)
+        except ConfigError as error:
+            error.hint = error.hint if layers else CONFIG_HINT
+            raise

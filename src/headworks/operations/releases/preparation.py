@@ -22,9 +22,10 @@ from pathlib import Path
 import msgspec
 from msgspec import structs
 
-from headworks.config.building.build_env import expand_build_env
+from headworks.config.building.build_env import expand_build_env, offline_build_env
 from headworks.config.building.host_checks import Checks
 from headworks.config.deployed_app import APP_FILES, LoadedApp, PlatformContext, app_name, load_app, with_content
+from headworks.config.needed_extras import unit_extras
 from headworks.config.node_name import node_name
 from headworks.config.outbound import outbound_variables
 from headworks.config.reading.diagnostics import ConfigError, Diagnostic
@@ -50,6 +51,7 @@ from headworks.host.releases.sources import Manifest, copy_source, digest_of
 from headworks.model.limits import RELEASE
 from headworks.model.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.operations.extra_packages import install_extras
 from headworks.operations.images import pull_images
 from headworks.operations.listener import Listener
 from headworks.operations.proxy_setup import ensure_nginx, uses_proxy
@@ -153,7 +155,8 @@ class _Preparation:
         app = AppFolder(home, self._install(declared))
         if self.around.has_nodes:
             self._pull_secrets(app.name)
-        loaded = self.load(self.folder.path, Checks(environment=dict(os.environ), home=self.around.home))
+        secrets_home = None if self.around.is_offline else self.around.home
+        loaded = self.load(self.folder.path, Checks(environment=dict(os.environ), home=secrets_home))
         self.shared_directories = {name for name in loaded.settings.shared if (self.folder.path / name).is_dir()}
         manifest = _remove_shared(manifest, self.folder.path, loaded.settings.shared)
         for warning in (
@@ -220,6 +223,8 @@ class _Preparation:
             SecretFiles(self.around.home).generate(secret)
         if uses_proxy(filter(self.around.may_run_here, loaded.spec.units.values())):
             ensure_nginx(Path(self.around.home), self.listener.step)
+        needed_extras = unit_extras(filter(self.around.may_run_here, loaded.spec.units.values()))
+        install_extras(self.listener.step, Path(self.around.home), needed_extras)
         self._pull_images(loaded.spec)
         name = "" if self.source.again else _same_release(app, label, digest_of(manifest), known(app.name))
         if name and not self._has_same_images(app, name):
@@ -300,7 +305,11 @@ class _Preparation:
         self, app: AppFolder, name: str, account: BuildAccount, log: Path | None, *, loaded: LoadedApp
     ) -> _Commands:
         path, identity = self.folder.path, {"HEADWORKS_APP": app.name, "HEADWORKS_VERSION": name}
-        declared, secrets = expand_build_env(self.around.home, loaded.settings.build_env)
+        build_env = loaded.settings.build_env
+        if self.around.is_offline:
+            declared, secrets = offline_build_env(self.around.home, build_env, os.environ)
+        else:
+            declared, secrets = expand_build_env(self.around.home, build_env)
         env = build_environment(
             Path(self.around.home), path, account, {**self.source.environment, **declared, **identity}
         )
@@ -309,6 +318,8 @@ class _Preparation:
 
     def _checks(self, path: Path) -> Checks:
         """Everything that validation can check on this machine, with the PATH of the release's units."""
+        if self.around.is_offline:
+            return Checks(environment=dict(os.environ))
         checks = Checks.here(self.around.home)
         return structs.replace(checks, interpreter_dir=search_path(release_bin_path(str(path)), checks.interpreter_dir))
 

@@ -21,6 +21,7 @@ from headworks.home import Layout
 from headworks.host import boot_process
 from headworks.operations import platform_start
 from headworks.operations.drift import is_of_another_installation
+from headworks.operations.extra_packages import applied_extras, require_extras
 from headworks.operations.listener import Reporter
 from headworks.operations.self_update.upgrade_notes import own_notes
 from headworks.operations.system_process import change_system
@@ -38,6 +39,7 @@ def use_installed(report: Reporter, home: Path) -> Answer:
     with connect_to_boot(home) as boot:
         before = boot.call("hello")["system"]["pid"]
     other = _other_installation(home)
+    require_extras(report, home, applied_extras(home), other or sys.executable)
     if not other:
         _report_notes(report, home)
         boot_process.start_system_with(home, platform_start.system_argv(home))

@@ -40,9 +40,14 @@ def download_lines(downloads: list[Answer]) -> list[str]:
 
 
 def install_programs(report: Reporter, home: Path, loaded: Loaded) -> None:
-    """Perform the planned downloads, and pull container images."""
+    """Perform the planned downloads, install extras, and pull container images."""
+    from headworks.config.needed_extras import platform_extras
     from headworks.operations.proxy_setup import ensure_nginx, uses_proxy
 
+    if needed := platform_extras(loaded.spec):
+        from headworks.operations.extra_packages import install_extras
+
+        install_extras(report, home, needed)
     if any(unit.container for unit in loaded.spec.units.values()):
         from headworks.operations.images import pull_images
 
@@ -69,9 +74,22 @@ def reinstall_nginx(report: Reporter, home: Path) -> None:
         report(f"warning: nginx is missing, which `proxy:` requires\n{error}", "yellow")
 
 
+def reinstall_extras(report: Reporter, home: Path) -> None:
+    """Install the extras of the stored units. A failure is only a warning."""
+    from headworks.client.store_file import stored_units
+    from headworks.config.needed_extras import unit_extras
+    from headworks.operations.extra_packages import install_extras
+
+    try:
+        install_extras(report, home, unit_extras(stored_units(home)))
+    except Error as error:
+        report(f"warning: {error}", "yellow")
+
+
 def reinstall_programs(report: Reporter, home: Path) -> None:
     """Install pinned packages that are missing, as after a restore. A failure must not keep other units down."""
     reinstall_nginx(report, home)
+    reinstall_extras(report, home)
     if not (home / Layout.SERVICE_PINS).is_dir():
         return
     from headworks.config.recipes.pins import read_pins

@@ -16,6 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from headworks.config import Checks, ConfigError, load
+from headworks.config.needed_extras import unit_extras
 from headworks.config.recipes.definitions import read_definitions, write_record
 from headworks.config.recipes.pins import read_pins
 from headworks.config.recipes.provisioning import provision
@@ -25,6 +26,7 @@ from headworks.home import Layout
 from headworks.host.service_data import OLD_DATA_INFIX, data_root
 from headworks.model.replication import Definition, ReplicaMember
 from headworks.nodes import identity
+from headworks.operations.extra_packages import install_extras
 from headworks.operations.services import packages, removal
 
 
@@ -53,6 +55,7 @@ def prepare(home: Path, definition: Definition, member: ReplicaMember) -> None:
     provision(home, loaded.provisioning)
     units = {key: replace(unit, replica_of=name) for key, unit in loaded.spec.units.items()}
     units[definition.unit] = replace(units[definition.unit], peer_ports=tuple(member.ports.values()))
+    install_extras(lambda *_: None, home, unit_extras(units.values()))
     write_record(home, f"{name}.units", (definition.stamp, units))
 
 

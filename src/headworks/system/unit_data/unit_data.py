@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from headworks import extras
 from headworks.config.secrets import with_secrets
 from headworks.errors import Denied, Refused
 from headworks.home import Layout
@@ -187,7 +188,7 @@ class UnitData:
             self._redis_problem = ""
             return RedisMirror(self.values, with_secrets(str(self._home), address))
         except ImportError:
-            self._redis_problem = "the package redis is not installed: pip install 'headworks[redis]'"
+            self._redis_problem = f"the package redis is not installed: {extras.install_command('redis')}"
         except (Refused, ValueError) as error:
             self._redis_problem = str(error)
         log(f"cannot share values: {self._redis_problem}")

@@ -117,5 +117,5 @@ def _accounts(home: str) -> KafkaAccounts:
     try:
         from headworks.streams.kafka.accounts import KafkaAccounts
     except ImportError:
-        raise Unavailable("cannot manage the Kafka users of edge nodes: headworks[kafka] is not installed") from None
+        raise Unavailable("cannot manage the Kafka users of edge nodes: the extra `kafka` is missing") from None
     return KafkaAccounts(connection)

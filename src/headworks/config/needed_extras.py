@@ -1,0 +1,57 @@
+"""The package extras that a configuration needs on the node that runs it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from headworks.config.store_address import CLIENTS
+from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.notifications.destinations import APPRISE
+
+# Released versions applied a configuration without these, so their absence is only a warning.
+TOLERATED = frozenset({"apprise", "avro", "kafka", "parquet", "postgresql", "redis"})
+
+
+def declared_extras(unit: UnitSpec) -> list[tuple[str, str]]:
+    """The extras of a unit's proxy and connectors, each with the key that needs it."""
+    if unit.proxy is not None and unit.proxy.acme is not None:
+        return [("proxy", "acme")]
+    if unit.stage is None:
+        return []
+    from headworks.connectors.table import connectors_of
+
+    return [
+        (key, extra)
+        for key, address, connector in connectors_of(unit.stage)
+        for extra in (connector.scheme.extra, *connector.more_extras(address))
+        if extra and not address.is_shared
+    ]
+
+
+def unit_extras(units: Iterable[UnitSpec]) -> set[str]:
+    """All extras that these units need."""
+    needed = set[str]()
+    for unit in units:
+        needed.update(extra for _, extra in declared_extras(unit))
+        if unit.replica_of and "LEADER_TTL" in unit.env:  # a member of replicated PostgreSQL
+            needed.add("patroni")
+        if unit.streams.startswith("kafka"):
+            needed.add("kafka")
+        if unit.stage and "AVRO_REGISTRY_URL" in unit.env:
+            needed.add("avro")
+        if unit.upgrade and any(
+            test.kind == "sql" and test.address.startswith("postgres") for test in unit.upgrade.smoke
+        ):
+            needed.add("postgresql")
+    return needed
+
+
+def platform_extras(platform: PlatformSpec) -> set[str]:
+    """The extras of a platform's units and settings."""
+    needed = unit_extras(platform.units.values())
+    for address in platform.engines.values():
+        needed.update(extra for extra in ("kafka", "redis") if address.startswith(extra))
+        needed.add(CLIENTS.get(address.partition("://")[0], ("", ""))[0])
+    if any(url.startswith(APPRISE) for url in platform.alerts.to):
+        needed.add("apprise")
+    return needed - {""}

@@ -1,0 +1,108 @@
+"""Extras are installed into environments that Headworks owns, and an update cannot lose one."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+import venv
+from pathlib import Path
+
+import pip
+import pytest
+
+import headworks
+from headworks import extras
+from headworks.config import load
+from headworks.config.needed_extras import platform_extras
+from headworks.errors import Refused
+from headworks.home import Layout
+from headworks.operations.extra_packages import install_extras, require_extras
+from support.wheels import tiny_wheel
+
+
+@pytest.fixture
+def prefix(tmp_path):
+    """The environment of a platform that has updated itself."""
+    prefix, versions = tmp_path / "env", tmp_path / Layout.PLATFORM_VERSIONS
+    venv.create(prefix, symlinks=True)
+    (next(prefix.glob("lib/*/site-packages")) / "pip").symlink_to(Path(pip.__file__).parent)
+    (prefix / "wheels").mkdir()
+    (prefix / "lock").write_text("paho-mqtt==2.1\n")
+    (prefix / extras.OWNED_FILE).write_text('{"wheels": "wheels", "constraints": "lock"}')
+    versions.mkdir(parents=True)
+    record = {"current": 1, "versions": [{"number": 1, "python": f"{prefix}/bin/python"}]}
+    (versions / "versions.json").write_text(json.dumps(record))
+    return prefix
+
+
+def add_wheels(prefix):
+    for version in ("2.1", "2.2"):
+        tiny_wheel(prefix / "wheels", "paho_mqtt", version, {"paho/__init__.py": ""})
+
+
+def test_the_locked_version_is_installed_once_even_after_an_incomplete_attempt(prefix, tmp_path):
+    messages = []
+    with pytest.raises(Refused, match="cannot install the extra `mqtt`"):
+        install_extras(messages.append, tmp_path, ["mqtt"])
+    (next(prefix.glob("lib/*/site-packages")) / "paho").mkdir()
+    add_wheels(prefix)
+    for _ in range(2):
+        install_extras(messages.append, tmp_path, ["mqtt"])
+    assert messages == ["installing the extra `mqtt`"] * 2
+    assert list(prefix.glob("lib/*/site-packages/paho_mqtt-2.1.dist-info")) and (prefix / "installed-mqtt").exists()
+
+
+def test_an_extra_that_released_versions_did_not_require_only_warns(prefix, tmp_path):
+    messages = []
+    install_extras(lambda text, *_: messages.append(text), tmp_path, ["redis"])
+    assert messages[-1].startswith("cannot install the extra `redis`")
+
+
+def test_an_update_is_refused_until_the_user_has_followed_its_hint(prefix, tmp_path, monkeypatch):
+    add_wheels(prefix)
+    monkeypatch.setenv(extras.OPT_OUT, "0")
+    with pytest.raises(Refused, match="needs the extra `mqtt`") as refused:
+        require_extras(print, tmp_path, ["mqtt"], f"{prefix}/bin/python")
+    subprocess.run(refused.value.hint.split("`")[1], shell=True, check=True)
+    require_extras(print, tmp_path, ["mqtt"], f"{prefix}/bin/python")
+
+
+def test_the_users_own_environment_is_left_alone(prefix, tmp_path):
+    (prefix / extras.OWNED_FILE).unlink()
+    install_extras(pytest.fail, tmp_path, ["mqtt"])
+    assert not list(prefix.glob("install*"))
+
+
+def test_no_hint_installs_the_name_headworks():
+    assert all(extras.requirements(extra) for extra in extras.MODULES)
+    sources = Path(headworks.__file__).parent.rglob("*.py")
+    assert not [path for path in sources if re.search(r"pip install '?headworks", path.read_text())]
+
+
+def test_the_hint_of_a_unit_names_the_environment_of_headworks(tmp_path, monkeypatch):
+    (tmp_path / "first").mkdir()
+    (tmp_path / "first/hw").symlink_to("/tools/bin/hw")
+    monkeypatch.setattr(sys, "executable", f"{tmp_path}/first/python")
+    assert "/tools/bin/python -m pip install 'paho-mqtt" in extras.install_command("mqtt")
+
+
+@pytest.mark.parametrize(
+    ("text", "needed"),
+    [
+        ("services: {a: {command: [sleep, '1']}}", set()),
+        (
+            "topics: {t: {}}\nstages: {a: {from: 'mqtt://h/#', to: t}, b: {from: t, to: 'parquet:x'}}",
+            {"mqtt", "parquet"},
+        ),
+        (
+            "engines: {streams: 'kafka://h:1', values: 'redis://h', store: 'zookeeper://h/x'}",
+            {"kafka", "redis", "zookeeper"},
+        ),
+        ("alerts: {to: ['apprise:${secret:pager}']}", {"apprise"}),
+    ],
+)
+def test_the_extras_of_a_configuration(tmp_path, text, needed):
+    (tmp_path / "platform.yaml").write_text(f"version: 1\nplatform: test\n{text}\n")
+    assert platform_extras(load(tmp_path).spec) == needed
