@@ -11,6 +11,7 @@ record.
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Literal
 
@@ -40,7 +41,7 @@ class CapturedChange(msgspec.Struct, frozen=True, omit_defaults=True):
     key: tuple[str, ...] = ()
     last: bool = False
     columns: SourceColumns | None = None  # on the first marker of a snapshot that has passed a query
-    non_key: tuple[str, ...] | None = None  # on a delete that has passed a query; see `non_key_fields`
+    non_key: tuple[str, ...] | None = None  # on some deletes; see `non_key_fields`
 
 
 @lru_cache(maxsize=CACHED_HEADERS_MAX)
@@ -78,6 +79,14 @@ def non_key_fields(tombstone: Record) -> tuple[str, ...]:
     if change.non_key is not None:
         return change.non_key
     return tuple([name.casefold() for name in declared_types(tombstone) if name not in change.key])
+
+
+def deletion_of(row: Mapping[str, object], key: Sequence[str]) -> CapturedChange:
+    """The change that deletes a row. A field that equals the key identifies the row just as well."""
+    value = row.get(key[0]) if len(key) == 1 else None
+    others = tuple([name.casefold() for name, other in row.items() if str(other) != str(value)])
+    has_copy = value is not None and len(others) < len(row) - 1
+    return CapturedChange("delete", tuple(key), non_key=others if has_copy else None)
 
 
 def table_of(record: Record) -> str:

@@ -8,15 +8,16 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, nullcontext
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
 from headworks.errors import Conflict, Refused, Unavailable
-from headworks.model.field_types import INT64, TEXT
+from headworks.model.field_types import INT64, TEXT, FieldType
 from headworks.model.stages import StageSpec
-from headworks.stage.capture.capture_records import as_last
+from headworks.stage.capture.capture_records import RecordEncoder, as_last
 from headworks.stage.capture.captured_tables import CapturedTable, CapturedTables, Column
 from headworks.stage.capture.change_relay import ChangeRelay
 from headworks.stage.interface import Position
@@ -182,6 +183,20 @@ def test_a_first_delete_removes_the_right_row_or_waits(file: File, op: Operation
     with nullcontext() if is_key else pytest.raises(Conflict, match="cannot find its row"):
         file.write(*relayed("select * from records", *records))
     assert file.column("select badge from r") == ([7] if is_key else [3, 7])
+
+
+@pytest.mark.parametrize(("op", "query"), [("delete", ""), ("delete", "true"), ("update", "false")])
+@pytest.mark.parametrize("badge", [b"3", b"7"])
+def test_a_column_that_equals_the_key_identifies_a_deleted_row(file, op, query, badge):
+    file.column("create table r (badge integer primary key)")
+    file.column("insert into r values (3), (7)")
+    file.open("table=r&upsert=badge")
+    columns = [SimpleNamespace(name=name, type=FieldType("int32")) for name in ("id", "badge")]
+    encoder = RecordEncoder(columns, ["id"], None, "")
+    records = encoder.records([(encoder, op, [b"3", badge], 0, 0, 0)], [0])
+    with nullcontext() if badge == b"3" else pytest.raises(Conflict, match="cannot find its row"):
+        file.write(*(relayed(f"select badge from records where {query}", *records) if query else records))
+    assert file.column("select badge from r") == ([7] if badge == b"3" else [3, 7])
 
 
 @pytest.mark.parametrize("settings", [{}, {"fields": (("id", "id"),)}], ids=["resolved", "mentioned"])

@@ -23,6 +23,7 @@ from headworks.streams.captured_changes import (
     Operation,
     change_header,
     change_of,
+    deletion_of,
     key_prefix,
     with_change,
 )
@@ -77,7 +78,12 @@ class RecordEncoder:
         keys = self._keys(texts, fields)
         if self._prefix:
             keys = [self._prefix + key for key in keys]
-        return list(map(Record, keys, values, headers, times_ms, offsets))
+        records = list(map(Record, keys, values, headers, times_ms, offsets))
+        for index, row in enumerate(rows) if "delete" in operations else ():
+            if operations[index] == "delete" and row.count(self.key_of(row)) > 1:
+                change = deletion_of(dict(zip(self._types, row, strict=True)), self._key)
+                records[index] = with_change(records[index], change)
+        return records
 
     def _keys(self, texts: Sequence[Sequence[Any]], fields: Sequence[Sequence[bytes]]) -> Sequence[bytes]:
         """A plain value where a table target reads it back unambiguously, and otherwise an object."""

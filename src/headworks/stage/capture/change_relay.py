@@ -25,6 +25,7 @@ from headworks.streams.captured_changes import (
     CapturedChange,
     SourceColumns,
     change_of,
+    deletion_of,
     non_key_fields,
     table_of,
     with_change,
@@ -32,7 +33,7 @@ from headworks.streams.captured_changes import (
 from headworks.streams.log.record_batch import Record, header_text
 from headworks.streams.sql_expressions import Origin, result_origins, usage_of
 from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS, columns_of, missing_columns, state_references
-from headworks.streams.typed_records import CACHED_HEADERS_MAX, declared_types, without_types
+from headworks.streams.typed_records import CACHED_HEADERS_MAX, declared_types, decode_fields, without_types
 
 _FILTER = re.compile(r"\b(where|join|having|limit|except|intersect|json_each|json_tree)\b", re.IGNORECASE)
 _CONVERSION = re.compile(r"\bcast\s*\(\s*([\w.`]+)\s+as\s+\w+\s*\)|\|\|\s*''(?!')", re.IGNORECASE)
@@ -112,7 +113,8 @@ class ChangeRelay:
         if has_failed or self._sets_key:
             return []
         if change.op == "update" and self._target.options.get("truncate") != "false":
-            return [self._with_non_key(with_change(record._replace(value=None), replace(change, op="delete")))]
+            deletion = deletion_of(decode_fields(record.value) or {}, change.key)
+            return [self._with_non_key(with_change(record._replace(value=None), deletion))]
         # A query that names `value` handles tombstones itself, unless that is a column of the table.
         return [record] if record.value is None and ALONE in declared_types(record) else []
 
