@@ -154,7 +154,6 @@ class Layout:
 
     REMOTE_SCRIPT = "runtime/ssh-command"  # the forced command of SSH grants
     REMOTE_CHANGES = "runtime/remote"  # for the configuration and each app: the origin of the last change over SSH
-    REMOTE_UPLOADS = "runtime/uploads"  # the files of running remote commands; not backed up
     REMOTE_CONFIG = "config"  # the configuration directory of a platform that was created over SSH
 
     SESSIONS_FOLDER = "runtime/sessions"  # one directory for each `hw session`: its journals, its log, its socket

@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 
@@ -27,6 +27,10 @@ from headworks.foundation.control_characters import json_text, one_line, termina
 from headworks.home import Layout
 from headworks.host.accounts import become, closed_code, user_of
 from headworks.names import EVERY
+
+if TYPE_CHECKING:
+    from headworks.cli.remote.working_copy import UploadedConfig
+    from headworks.foundation.redact import Redactor
 
 # Responses that `-o jsonl` prints as a single line, even if they contain lists.
 SINGLE_OBJECT_SCHEMAS = ("hw.request/1", "hw.error/1", "hw.validate/1", "hw.status/1", "hw.version/1")
@@ -48,6 +52,13 @@ class CliContext:
         self.switched_user = ""  # the user that root has switched to
         self.record = CommandRecord()
         self.move = False  # whether this directory may take over another directory's platform
+        self.overwrite = False  # whether a remote change may discard one that its checkout lacks
+        self.is_restricted = False  # a remote caller other than an administrator, who must not bypass the API
+        self.working_copy: UploadedConfig | None = None  # the configuration that a remote caller has sent
+
+    def redactor(self) -> Redactor | None:
+        """The secrets to hide from a restricted caller."""
+        return None
 
     @property
     def home(self) -> Path:

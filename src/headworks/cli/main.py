@@ -226,11 +226,13 @@ def hw() -> None:
     """
 
 
-def main(argv: Sequence[str] | None = None) -> int:
+def main(argv: Sequence[str] | None = None, group: click.Command = hw, cli: CliContext | None = None) -> int:
     """Run one command and return its exit status."""
-    cli = CliContext()
+    cli = cli or CliContext()
     try:
-        result: Any = hw.main(args=None if argv is None else list(argv), prog_name="hw", standalone_mode=False, obj=cli)
+        result: Any = group.main(
+            args=None if argv is None else list(argv), prog_name="hw", standalone_mode=False, obj=cli
+        )
         sys.stdout.flush()
         return result if isinstance(result, int) else Exit.OK
     except Error as error:

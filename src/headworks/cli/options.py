@@ -93,7 +93,7 @@ def home_option(function: Function) -> Function:
         expose_value=False,
         callback=_storing_callback("home_given"),
         shell_complete=_known_platforms,
-        help="Platform name or home directory (default: HEADWORKS_HOME, or detected from the current directory).",
+        help="Platform name, home directory or ssh://HOST (default: HEADWORKS_HOME, or from the current directory).",
     )(function)
 
 
@@ -128,6 +128,13 @@ def move_option(function: Function) -> Function:
     return click.option("--move", is_flag=True, expose_value=False, callback=_storing_callback("move"), help=text)(
         function
     )
+
+
+def overwrite_option(function: Function) -> Function:
+    """Adds `--overwrite` to the commands that send a working copy."""
+    text = "Over SSH: proceed even if this discards a change that your checkout lacks."
+    callback = _storing_callback("overwrite")
+    return click.option("--overwrite", is_flag=True, expose_value=False, callback=callback, help=text)(function)
 
 
 def timeout(function: Function) -> Function:
@@ -195,7 +202,10 @@ def fitting(client: Client, choice: Selector, names: Sequence[str]) -> list[str]
 
 def _labels_of(client: Client) -> dict[str, dict[str, str]]:
     """The labels of all units of this node."""
-    units = (client.config(everything=True).get("spec") or {}).get("units") or {}
+    from headworks.client.grant import as_platform
+
+    with as_platform():
+        units = (client.config(everything=True).get("spec") or {}).get("units") or {}
     return {name: unit.get("labels") or {} for name, unit in units.items()}
 
 
