@@ -12,6 +12,8 @@ import os
 import signal
 import sys
 import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import NoReturn
 
 from headworks import GARBAGE_OBJECTS
@@ -23,12 +25,40 @@ def run() -> NoReturn:
     if is_handled:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     gc.set_threshold(10 * GARBAGE_OBJECTS)  # `hw up` allocates many objects; most commands exit before a collection
-    from headworks.cli.main import run as call
+    call = _select(sys.argv[1:])
 
     if is_handled:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    try:
+    with exiting_quickly():
         call()
+
+
+def _select(arguments: list[str]) -> Callable[[], NoReturn]:
+    """Import the local commands, or one side of a remote command."""
+    from headworks.cli.remote.address import SERVE_OPTION, address_of, is_local, split_home
+
+    if arguments == [SERVE_OPTION]:
+        from headworks.cli.remote.server import serve_account
+
+        return serve_account
+    home, rest = split_home(arguments)
+    if address := address_of(home):
+        if not is_local(rest):
+            from headworks.cli.remote.client import run_remotely
+
+            return lambda: sys.exit(run_remotely(address, rest))
+        os.environ.pop("HEADWORKS_HOME", None)
+        sys.argv[1:] = rest
+    from headworks.cli.main import run as run_locally
+
+    return run_locally
+
+
+@contextmanager
+def exiting_quickly() -> Iterator[None]:
+    """Turn `sys.exit` into `end_quickly`."""
+    try:
+        yield
     except SystemExit as ended:
         if isinstance(ended.code, int):
             end_quickly(ended.code)

@@ -79,6 +79,8 @@ def _check_service_access() -> None:
 
 def home_named(word: str, env: Mapping[str, str] | None = None) -> Path:
     """Resolve a value of `--home` or HEADWORKS_HOME: the path of a home, or the name of a platform in ~/.headworks."""
+    if word.startswith("ssh://"):
+        raise Refused("cannot use an SSH address here", hint="run `hw --home ssh://HOST COMMAND` in a shell")
     return Path(word).expanduser().absolute() if is_path(word, env) else home_of(word, env)
 
 

@@ -183,18 +183,12 @@ def _with_content(unit: UnitSpec, release: str, digest: Callable[[tuple[str, ...
 
 
 def _check_sources(sources: Sources, name: str, report: Report) -> None:
-    """Check that the release contains exactly one app, and all of its configuration files."""
+    """Check that the release contains exactly one app."""
     for other, tree in sources.apps.items():
         if other != name:
             node = tree.get("app")
             location = node.location if node is not None else tree.location
             report.add(location, f"this file declares an app other than `{name}`", "deploy each app separately")
-    root = os.path.realpath(sources.root)
-    for file in sources.files:
-        if os.path.commonpath((root, os.path.realpath(file))) != root:
-            report.add(
-                Location(file, 1), "this file is outside the release", "include only files from the app's directory"
-            )
 
 
 class _AppLoading(Loading):

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from headworks.config.node_name import node_label, node_name
+from headworks.config.reading.confinement import may_read
 from headworks.config.reading.env_file_syntax import EnvFileError, parse_env
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import Reference, VariableError, expand
@@ -44,7 +45,7 @@ def read_beforehand(each: Sequence[tuple[EnvFile, ...]]) -> Iterator[dict[str, s
 
 
 def _read_now(files: tuple[EnvFile, ...]) -> dict[str, str]:
-    if any(Path(file.path).is_fifo() for file in files):
+    if any(Path(file.path).is_fifo() or not may_read(file.path) for file in files):
         return {}  # the content is meant for the unit, and may be written only once
     return read_env_files(files, dict.fromkeys(DEFAULT_NAMES, "x"))
 

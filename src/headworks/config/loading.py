@@ -120,10 +120,13 @@ class Loaded:
             yield from _leaves(tree, () if app == MAIN else ("apps", app))
 
 
-def load(paths: str | os.PathLike[str] | Sequence[str | os.PathLike[str]], *, checks: Checks | None = None) -> Loaded:
+def load(
+    paths: str | os.PathLike[str] | Sequence[str | os.PathLike[str]], *, checks: Checks | None = None, release: str = ""
+) -> Loaded:
     """Read, merge and validate. Raises ConfigError with all errors, or NotFound if a named file is missing.
 
-    A directory stands for its `platform.yaml`. Several files are layers, and later ones take precedence.
+    A directory stands for its `platform.yaml`. Several files are layers, and later ones take precedence. `release` is
+    that of the applied directory, when a copy of it is loaded.
     """
     named = [paths] if isinstance(paths, (str, os.PathLike)) else list(paths)
     report = Report()
@@ -132,7 +135,7 @@ def load(paths: str | os.PathLike[str] | Sequence[str | os.PathLike[str]], *, ch
     sources = read_layers(named, report, applied)
     if MAIN not in sources.apps:
         report.raise_errors()
-    sources.release = applied.release_in(str(sources.root))
+    sources.release = release or applied.release_in(str(sources.root))
     return Loading(sources, report, checks).run()
 
 

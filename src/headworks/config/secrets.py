@@ -61,7 +61,7 @@ def read_password(path: Path, description: str) -> str | None:
 
     A multi-line value keeps them: a blank line is the only way to end it with a newline, which OpenSSH keys require.
     """
-    text = read_text(path, description)
+    text = read_text(path, description, is_password=True)
     if text is None:
         return None
     line = _EMPTY_LINES.sub("", text)

@@ -16,6 +16,7 @@ from pathlib import Path
 from headworks.foundation import files
 from headworks.home import Layout
 
+CREDENTIAL_VARIABLE = "HEADWORKS_PUSH_CREDENTIAL"  # passes the grant through Git to its hooks
 # -P: the working directory, which units can write to, is not searched for modules.
 SCRIPT = '#!/bin/sh\nexec {python} -P -X utf8 -m headworks.cli.remote {home} "$1"\n'
 

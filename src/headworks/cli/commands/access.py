@@ -11,6 +11,7 @@ import click
 from headworks.cli.commands.console import START_TIMEOUT_S
 from headworks.cli.context import CliContext
 from headworks.cli.options import output_options
+from headworks.cli.remote.saved_commands import connect, disconnect
 from headworks.cli.text import Display, age, columns
 from headworks.client import ANY_BYTES, CHANGE_S
 from headworks.client.responses import GivenAccess, GrantList
@@ -22,6 +23,10 @@ from headworks.roles import INCLUDED_ROLES
 @click.group()
 def access() -> None:
     """Grant and revoke access for people and programs."""
+
+
+access.add_command(connect)
+access.add_command(disconnect)
 
 
 def _lifetime(_: click.Context, __: click.Parameter, text: str) -> float | None:

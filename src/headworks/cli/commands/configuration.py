@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from headworks.cli.config_files import file_fields, files_installed, load_files, with_file_lines
 from headworks.cli.context import CliContext, print_lines, terminal_width
-from headworks.cli.options import move_option, output_options, timeout
+from headworks.cli.options import move_option, output_options, overwrite_option, timeout
 from headworks.cli.plan_output import plan_lines, plan_response
 from headworks.cli.readiness import wait_until_ready
 from headworks.cli.replicated_services import (
@@ -88,8 +89,6 @@ def read(cli: CliContext, path: str | None, extra: tuple[str, ...], *, applying:
 
     With `applying`, the home must belong to the files' directory.
     """
-    from headworks.config import Checks, load
-
     paths = layers(path, extra)
     try:
         choose_home(cli, paths, move=cli.move)
@@ -98,7 +97,7 @@ def read(cli: CliContext, path: str | None, extra: tuple[str, ...], *, applying:
             raise
         if cli.home_given is None:
             cli.home_given = str(find_home.home_of(name_of_platform(paths)))  # only read, never modified
-    return load(paths, checks=Checks.here(cli.home))
+    return load_files(cli, paths)
 
 
 def choose_home(cli: CliContext, named: list[str], *, move: bool) -> None:
@@ -139,8 +138,10 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     loaded = read(cli, path, more, applying=True)
     planned, downloads = _compute_plan(cli, loaded), planned_downloads(cli.home, loaded)
     replicas = planned_replicas(cli, loaded)
-    has_changes = planned.changed or downloads or replicas
-    response = plan_response(planned, replicas) | ({"downloads": downloads} if downloads else {})
+    has_changes = planned.changed or downloads or replicas or file_fields(cli)
+    response = plan_response(planned, replicas) | ({"downloads": downloads} if downloads else {}) | file_fields(cli)
+    if cli.working_copy:
+        path, more = cli.working_copy.typed
     arguments = shlex.join([*([path] if path else []), *(word for file in more for word in ("-f", file))])
     step = (
         f"hw up {arguments or '.'}"
@@ -149,7 +150,11 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     )
     step += " --move" if cli.move else ""
     footer = [*download_lines(downloads), "", f"run `{step}` to apply this plan"] if has_changes else []
-    cli.show(response, lambda _, display: [*plan_lines(planned, display, replicas), *footer], lambda _: [planned.token])
+    cli.show(
+        response,
+        lambda _, display: [*with_file_lines(cli, plan_lines(planned, display, replicas)), *footer],
+        lambda _: [planned.token],
+    )
     if not _is_new(cli):
         warn_of_outdated(cli.message, cli.client(), planned.restarted)
     if detailed_exitcode and has_changes:
@@ -159,6 +164,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
 @click.command()
 @files
 @move_option
+@overwrite_option
 @click.option(
     "--plan",
     "token",
@@ -192,16 +198,17 @@ def apply(cli: CliContext, /, path: str | None, more: tuple[str, ...], token: st
     replicas = submit_replicas(cli, loaded)
     if await_conversions(cli, loaded, replicas):
         planned = _compute_plan(cli, loaded)
-    if planned.changed:
-        import msgspec
+    with files_installed(cli, loaded) as installed:
+        if planned.changed or installed.spec.digest != loaded.spec.digest:
+            import msgspec
 
-        move_apps(cli, loaded, runs=True)
-        print_note(cli, client.apply(msgspec.to_builtins(loaded.spec), expect=planned.old_digest or None))
-    note_files(client.home, loaded)
+            move_apps(cli, installed, runs=True)
+            print_note(cli, client.apply(msgspec.to_builtins(installed.spec), expect=planned.old_digest or None))
+        note_files(client.home, installed)
     await_replicas(cli, list(loaded.provisioning.replicated))
     cli.show(
-        plan_response(planned, replicas),
-        lambda _, display: plan_lines(planned, display, replicas),
+        plan_response(planned, replicas) | file_fields(cli),
+        lambda _, display: with_file_lines(cli, plan_lines(planned, display, replicas)),
         lambda _: [planned.token],
     )
     warn_of_outdated(cli.message, client, planned.restarted)
@@ -233,7 +240,8 @@ def _compute_plan(cli: CliContext, loaded: Loaded) -> Plan:
         old = spec_in(config)
     check_renamed(old.units if old else {}, loaded.spec.units)
     warn_of_abandoned_data(cli, old, loaded.spec)
-    return with_replica_token(compare(old, loaded.spec, redactor_for_plan(cli.home, old, loaded.spec)), loaded)
+    planned = with_replica_token(compare(old, loaded.spec, redactor_for_plan(cli.home, old, loaded.spec)), loaded)
+    return cli.working_copy.with_token(planned) if cli.working_copy else planned
 
 
 def warn_of_abandoned_data(cli: CliContext, old: PlatformSpec | None, new: PlatformSpec) -> None:

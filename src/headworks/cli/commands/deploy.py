@@ -17,7 +17,7 @@ from typing import Any
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import allow_move, output_options, timeout
+from headworks.cli.options import allow_move, output_options, overwrite_option, timeout
 from headworks.client import Answer
 from headworks.errors import NotFound
 from headworks.model.limits import NAME
@@ -48,6 +48,7 @@ def new_app(_context: click.Context, _parameter: click.Parameter, name: str | No
 )
 @click.option("--unset", multiple=True, metavar="NAME", help="Remove a variable that was set. Repeatable.")
 @allow_move
+@overwrite_option
 @timeout
 @output_options
 @click.pass_obj

@@ -48,6 +48,7 @@ from headworks.operations.times import clock
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower
+    from headworks.foundation.redact import Redactor
     from headworks.host.output.follower import Follower
     from headworks.host.output.lines import Line
     from headworks.host.output.reader import LogQuery
@@ -94,7 +95,7 @@ def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, ti
         _check_run_exists(cli, run)
         if pid_of(cli.home, "system") is not None and "@" not in run:
             wait_for_output(cli.home, run)
-    query = _build_query(run, options, all_of_it=not sys.stdout.isatty() and not follow)
+    query = _build_query(run, options, all_of_it=not sys.stdout.isatty() and not follow, redact=cli.redactor())
     printer = Printer(cli, chosen, raw=raw, times=times)
     sources = _Sources(cli, others, chosen, is_all=not names and not any(selector))
     if not follow:
@@ -196,6 +197,8 @@ def _instances(
         raise NotFound(error.message, hint=error.hint)
     client = cli.all_nodes()
     with_logs += [] if others is None else others.instances
+    if cli.is_restricted and selector.app:  # an error must not suggest the units of other apps
+        with_logs = fitting(client, Selector((), selector.app), with_logs)
     chosen = _resolve(client, names, with_logs, local_node) if names else with_logs
     if len(names) == 1 and "#" in names[0]:  # each node numbers its own runs
         chosen = [name for name in chosen if not split_node(name)[1]] or chosen
@@ -270,7 +273,9 @@ def entry(line: Line, local_node: str | None = None) -> dict[str, object]:
     }
 
 
-def _build_query(run: str | None, options: dict[str, Any], *, all_of_it: bool) -> LogQuery:
+def _build_query(
+    run: str | None, options: dict[str, Any], *, all_of_it: bool, redact: Redactor | None = None
+) -> LogQuery:
     """Build the query from the command's options."""
     from headworks.host.output.reader import LogQuery
     from headworks.operations.times import instant
@@ -296,6 +301,7 @@ def _build_query(run: str | None, options: dict[str, Any], *, all_of_it: bool) -
         run=run,
         previous=bool(options["previous"]),
         unread=True,
+        redact=redact,
     )
 
 

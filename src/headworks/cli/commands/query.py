@@ -11,6 +11,7 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import output_options
+from headworks.cli.remote.policy import check_topic
 from headworks.errors import Refused
 from headworks.extras import install_command, is_installed
 from headworks.operations.times import instant
@@ -37,6 +38,10 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     """
     if as_csv and not cli.is_person:
         raise Refused("cannot use --csv with another output format", hint="omit --json and -o")
+    if not is_installed("query") and not cli.is_restricted:
+        from headworks.operations.extra_packages import install_extras
+
+        install_extras(cli.message, cli.home, ["query"])
     if not is_installed("query"):
         message = "cannot run the query: the extra `query` is not installed"
         raise Refused(message, hint=install_command("query"), code="missing_package")
@@ -52,4 +57,5 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
         raise Refused("cannot run the query: the time range is empty", hint="set --from to a time before --until")
     with tempfile.TemporaryDirectory(prefix="hw-query-") as scratch:
         catalog = tables.TableCatalog(cli.client, cli.message, Path(scratch), scan.Scan(period))
-        engine.run(sql, catalog, memory, query_output.print_csv if as_csv else partial(query_output.show, cli))
+        consume = query_output.print_csv if as_csv else partial(query_output.show, cli)
+        engine.run(sql, catalog, memory, consume, guard=check_topic if cli.is_restricted else None)

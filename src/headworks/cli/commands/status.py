@@ -78,12 +78,16 @@ def status(cli: CliContext, name: str | None, at: str | None, strict: bool) -> N
         response = platform = client.platform()
         cli.show(
             platform,
-            lambda data, display: platform_view(data, display, _fetch_details(client.at_once(), None, data)),
+            lambda data, display: platform_view(
+                data, display, _redacted(cli, _fetch_details(client.at_once(), None, data))
+            ),
         )
         is_unmet = bool(platform.get("unmet") or _degraded_count(platform))
     else:
         response = unit = _unit_with_conditions(client, name)
-        cli.show(unit, lambda data, display: unit_view(data, display, _fetch_details(client.at_once(), name)))
+        cli.show(
+            unit, lambda data, display: unit_view(data, display, _redacted(cli, _fetch_details(client.at_once(), name)))
+        )
         is_unmet = not all(instance["unit"]["ok"] for instance in unit["instances"])
     if (
         is_unmet
@@ -117,6 +121,14 @@ def _status_at(cli: CliContext, name: str | None, at: str) -> None:
     cli.show(response, view)
     if any(part["state"] != "ok" for part in response["parts"] if split_node(part["id"])[0] == "units"):
         raise click.exceptions.Exit(Exit.UNMET)
+
+
+def _redacted(cli: CliContext, details: Answer) -> Answer:
+    """Hide secrets from a restricted caller before the view truncates lines."""
+    if redactor := cli.redactor():
+        details["lines"] = [(name, redactor.known(text)) for name, text in details["lines"]]
+        details = redactor.cleaned(details)
+    return details
 
 
 def _fetch_details(client: Client, name: str | None, platform: Platform | None = None) -> Answer:

@@ -30,8 +30,9 @@ from headworks.cli.commands.configuration import (
     spec_in,
     warn_of_abandoned_data,
 )
+from headworks.cli.config_files import files_installed, load_files, with_file_lines
 from headworks.cli.context import CliContext
-from headworks.cli.options import move_option, output_options, timeout
+from headworks.cli.options import move_option, output_options, overwrite_option, timeout
 from headworks.cli.plan_output import plan_lines
 from headworks.cli.readiness import POLL_INTERVAL_S, wait_until_ready
 from headworks.cli.replicated_services import await_replicas, replica_lines, submit_replicas
@@ -65,6 +66,7 @@ CLUSTER_TIMEOUT_S = 3.0  # how long `hw up -d` waits to learn whether a Kafka cl
 @click.command()
 @files
 @move_option
+@overwrite_option
 @click.option("-d", "--detach", is_flag=True, help="Return as soon as the units are starting.")
 @click.option("--wait", is_flag=True, help="Wait until all services are ready and all on-start tasks have finished.")
 @click.option(
@@ -165,10 +167,11 @@ def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyB
         with rollback_on_failure(client.home, early):
             prepare_home(cli, loaded)
             move_apps(cli, loaded, runs=options.has_run or early is not None)
-            start_with(client, loaded, _user_name(), early)
-            planned = apply(cli, client, loaded, again=options.again)
-        replicas = submit_replicas(cli, loaded)
-        for line in replica_lines(replicas):
+            with files_installed(cli, loaded) as installed:
+                start_with(client, installed, _user_name(), early)
+                planned = apply(cli, client, installed, again=options.again)
+        replicas = submit_replicas(cli, installed)
+        for line in with_file_lines(cli, replica_lines(replicas)):
             cli.message(line)
         await_replicas(cli, [change["service"] for change in replicas])  # a cold start must not wait for other nodes
         if options.has_run:
@@ -276,9 +279,7 @@ def _load(cli: CliContext, paths: list[str]) -> tuple[Loaded, EarlyBoot | None]:
     choose_home(cli, paths, move=cli.move)
     early = EarlyBoot.begin(cli.home)
     try:
-        from headworks.config import Checks, load
-
-        loaded = load(paths, checks=Checks.here(cli.home))
+        loaded = load_files(cli, paths)
         find_home.check_platform(cli.home, loaded.spec.name, move=cli.move)
     except BaseException:
         if early is not None:

@@ -5,18 +5,22 @@ Read next: `operations/releases/git_hooks.py`.
 
 from __future__ import annotations
 
+import os
 import sys
 
 from headworks.cli.context import CliContext
 from headworks.cli.main import report
+from headworks.client.grant import act_as
 from headworks.errors import Error
 from headworks.exit_codes import Exit
+from headworks.host.forced_command import CREDENTIAL_VARIABLE
 from headworks.operations.listener import Listener
 from headworks.operations.releases.git_hooks import Update, post_receive, pre_receive, report_failure
 
 
 def main(hook: str, app: str) -> int:
     """Run a hook. Git relays its output, and rejects the push if `pre-receive` fails."""
+    act_as(os.environ.pop(CREDENTIAL_VARIABLE, ""))
     cli = CliContext()
     listener, updates = Listener(cli.message), [Update(*line.split()) for line in sys.stdin]
     try:

@@ -21,6 +21,7 @@ from pathlib import Path
 from msgspec import Struct, field
 
 from headworks.config.reading.applied_from import AppliedFrom, as_typed, is_same
+from headworks.config.reading.confinement import check_readable
 from headworks.config.reading.diagnostics import Location, Report
 from headworks.config.reading.locate import file_of
 from headworks.config.reading.regular_files import read_regular_file
@@ -53,6 +54,7 @@ class Sources(Struct):
     layers: list[str] = field(default_factory=list)  # the files that the user named; the rest are included
     folders: list[str] = field(default_factory=list)  # directories searched by `include:` patterns
     too_many: bool = False
+    is_release: bool = False  # files outside `root` are not read, so that no error can quote them
 
 
 def read_layers(paths: list[str | os.PathLike[str]], report: Report, known: AppliedFrom | None = None) -> Sources:
@@ -78,7 +80,7 @@ def read_layers(paths: list[str | os.PathLike[str]], report: Report, known: Appl
 def read_app(file: str, app: str, report: Report) -> Sources:
     """Read the file of a deployed app, and its includes."""
     directory = os.path.dirname(file)
-    sources = Sources(root=Path(directory), layers=[file])
+    sources = Sources(root=Path(directory), layers=[file], is_release=True)
     report.folders[file] = directory
     _layer(_Visit(sources, report, app), file, Location(file, 1), ())
     return sources
@@ -159,6 +161,9 @@ def _layer(visit: _Visit, file: str, named_at: Location, ancestors: tuple[str, .
     if real in ancestors:
         report.add(named_at, f"`{file}` includes itself", "remove one of the `include:` entries in the cycle")
         return
+    if sources.is_release and not Path(real).is_relative_to(os.path.realpath(sources.root)):
+        report.add(named_at, "this file is outside the release", "include only files from the app's directory")
+        return
     if len(sources.files) >= FILES_MAX:
         if not sources.too_many:  # report this only once
             report.add(named_at, f"too many included files (maximum {FILES_MAX})", "merge some of the files")
@@ -168,6 +173,7 @@ def _layer(visit: _Visit, file: str, named_at: Location, ancestors: tuple[str, .
         if ancestors:
             text = read_regular_file(file, TEXT_BYTES_MAX + 1)
         else:
+            check_readable(file)
             with open(file, "rb") as stream:  # the main file may be a pipe: `hw validate <(make-it)`
                 text = stream.read(TEXT_BYTES_MAX + 1)
     except OSError as error:

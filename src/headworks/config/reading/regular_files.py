@@ -10,6 +10,8 @@ import errno
 import os
 import stat
 
+from headworks.config.reading.confinement import check_readable
+
 
 def decode_text(data: bytes, errors: str = "strict") -> str:
     """Decode UTF-8 with or without a BOM, or UTF-16 with a BOM, which PowerShell writes."""
@@ -19,6 +21,7 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
 
 def read_regular_file(path: str, bytes_max: int) -> bytes:
     """The first `bytes_max` bytes of a file. Raises OSError, also for a pipe, a socket or a device."""
+    check_readable(path)
     with open(path, "rb", opener=_open_nonblocking) as file:
         if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
             raise OSError(errno.EINVAL, "it is a pipe or device, not a regular file", path)

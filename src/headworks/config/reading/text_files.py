@@ -7,15 +7,18 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from headworks.config.reading.confinement import check_readable
 from headworks.config.reading.regular_files import decode_text
 from headworks.errors import Refused
 
 FILE_BYTES_MAX = 64 * 1024
 
 
-def read_text(path: Path, kind: str) -> str | None:
+def read_text(path: Path, kind: str, *, is_password: bool = False) -> str | None:
     """Read a file without its final newline; None if it is missing. Raises Refused, naming the file as `kind`."""
     try:
+        if not is_password:  # a password is never quoted
+            check_readable(path)
         with path.open("rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
     except FileNotFoundError:

@@ -7,9 +7,13 @@ import subprocess
 from collections.abc import Sequence
 from typing import Any
 
+from headworks.config.reading.confinement import may_probe
+
 
 def reported_version(command: Sequence[str], timeout_s: float, **options: Any) -> str:
     """The first version that the command prints, or "". `options` are for Popen. Raises TimeoutExpired."""
+    if not may_probe(command):
+        return ""
     try:
         result = subprocess.run(
             command, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout_s, check=False, **options

@@ -16,13 +16,14 @@ import pyarrow as pa
 from headworks.errors import Error, Refused
 from headworks.model.device_values import example
 from headworks.operations.query.scan import ALL_TIME, expressions, narrowed, needed_keys, select_of
-from headworks.operations.query.tables import TableCatalog, stored_columns
+from headworks.operations.query.tables import Files, TableCatalog, stored_columns
 from headworks.stage.archives.parquet_columns import exact_type
 
 FETCH_ROWS = 2048
 TIME_MS_MAX = 9 * 10**15  # DuckDB counts microseconds in 64 bits
 NESTED = ("list", "array", "struct", "map")
 _ORDERING = dict.fromkeys(("min", "max", "median"), 0) | dict.fromkeys(("arg_min", "arg_max", "min_by", "max_by"), 1)
+Guard = Callable[[str], None]
 _SETTINGS = ("autoinstall_known_extensions", "autoload_known_extensions")
 
 
@@ -35,26 +36,31 @@ class Result(NamedTuple):
     warnings: list[str]
 
 
-def run(sql: str, catalog: TableCatalog, memory: str, consume: Callable[[Result], None]) -> None:
+def run(
+    sql: str, catalog: TableCatalog, memory: str, consume: Callable[[Result], None], *, guard: Guard | None = None
+) -> None:
     """Pass the result to `consume`, which must read all rows before it prints any, because reading can still fail.
 
     A narrowed scan can lack a column, or infer another type for it. If the statement fails, it gets a full scan.
+    With a `guard`, which must accept the name of each table, the statement can open no other files.
     """
     requested = catalog.scan
     try:
-        with _result(sql, catalog, memory, may_narrow=True) as result:
+        with _result(sql, catalog, memory, may_narrow=guard is None, guard=guard) as result:
             consume(result)
     except Refused as error:
         is_narrowed = catalog.scan != requested or catalog.has_skipped_keys
         if not is_narrowed or not isinstance(error.__cause__, duckdb.Error):
             raise
         catalog.scan, catalog.warnings = requested, []
-        with _result(sql, catalog, memory, may_narrow=False) as result:
+        with _result(sql, catalog, memory, may_narrow=False, guard=guard) as result:
             consume(result)
 
 
 @contextmanager
-def _result(sql: str, catalog: TableCatalog, memory: str, *, may_narrow: bool) -> Iterator[Result]:
+def _result(
+    sql: str, catalog: TableCatalog, memory: str, *, may_narrow: bool, guard: Guard | None = None
+) -> Iterator[Result]:
     if not re.fullmatch(r"[1-9]\d{0,5}(\.\d+)? ?[MG](i?B)?", memory, re.ASCII | re.IGNORECASE):
         raise Refused(f"cannot parse --memory {memory[:40]!r}", hint="use a size such as 512MB or 2GB")
     if re.search("[\ud800-\udfff]", sql):
@@ -70,7 +76,15 @@ def _result(sql: str, catalog: TableCatalog, memory: str, *, may_narrow: bool) -
             catalog.keys = needed_keys(database, tree) if may_narrow else ()
             tables = dict.fromkeys(_table_names(tree, frozenset()))
             catalog.used = _used_names(sql, tree, [name for _, name in tables])
-            views = [_create_view(database, catalog, schema, name) for schema, name in tables]
+            if guard is not None:
+                for _, name in tables:
+                    guard(name)
+            files = {table: catalog.files(*table) for table in tables}
+            views = [_create_view(database, catalog, *table, writers) for table, writers in files.items()]
+            if guard is not None:
+                paths = [_quoted(str(path), "'") for writers in files.values() for path in chain(*writers)]
+                database.execute(f"set allowed_paths = [{', '.join(paths)}]")
+                database.execute("set enable_external_access = false; set lock_configuration = true")
             relation = database.sql(sql)
             _warn_of_string_order(database, catalog, tree, views)
             types: list[str] = [column.id for column in relation.types]
@@ -111,9 +125,10 @@ def _table_names(node: Any, ctes: frozenset[str]) -> Iterator[tuple[str, str]]:
         yield from _table_names([child for key, child in node.items() if key != "cte_map"], ctes)
 
 
-def _create_view(database: duckdb.DuckDBPyConnection, catalog: TableCatalog, schema: str, name: str) -> str:
+def _create_view(
+    database: duckdb.DuckDBPyConnection, catalog: TableCatalog, schema: str, name: str, writers: Files
+) -> str:
     """Return the view's name. Where the types of writers disagree, DuckDB's common type could round a value."""
-    writers = catalog.files(schema, name)
     relations = [
         database.read_parquet([*map(str, paths)], union_by_name=True, hive_partitioning=False) for paths in writers
     ]

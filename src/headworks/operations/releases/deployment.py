@@ -18,6 +18,7 @@ import msgspec
 
 from headworks.client import CHANGE_S, Answer, Client
 from headworks.client.find_home import shown_name
+from headworks.client.grant import as_platform
 from headworks.client.responses import Apps, InventoryList, NodeList, Releases, ReleaseShape, Upgrade
 from headworks.client.waiting import retry_unavailable
 from headworks.config.deployed_app import PlatformContext
@@ -57,8 +58,9 @@ def make(listener: Listener, client: Client, source: Source) -> CompleteRelease:
     def known(app: str) -> Mapping[str, str]:
         return {entry["name"]: entry["digest"] for entry in releases_of(client, app)}
 
-    context = platform_context(client)
-    prepared = prepare(source, context, known, listener)
+    with as_platform():  # a deployer may not read the platform's configuration
+        context = platform_context(client)
+        prepared = prepare(source, context, known, listener)
     running = (unit for unit in context.platform.units.values() if unit.app == prepared.release.app)
     for warning in abandoned_data(client.home, running, prepared.release.spec.units.values()):
         listener.step(warning, "yellow")

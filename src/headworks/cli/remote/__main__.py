@@ -1,0 +1,15 @@
+"""The forced command of a grant. Arguments: the home and the credential. See `host/forced_command.py`."""
+
+import gc
+import sys
+from pathlib import Path
+
+from headworks import GARBAGE_OBJECTS
+from headworks.cli.entry_point import exiting_quickly
+
+if __name__ == "__main__":
+    gc.set_threshold(10 * GARBAGE_OBJECTS)
+    from headworks.cli.remote.server import serve_grant
+
+    with exiting_quickly():
+        serve_grant(Path(sys.argv[1]), sys.argv[2])

@@ -1,0 +1,180 @@
+"""Answers the server's requests for local files and their Git history. Only paths on the command line are sent."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import tarfile
+import tempfile
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Any
+
+from headworks.cli.remote.address import client_path
+from headworks.cli.remote.protocol import CHUNK_BYTES, UPLOAD_BYTES_MAX
+from headworks.client.change_origin import git_revision
+from headworks.client.find_home import file_above
+from headworks.config.reading.locate import file_of
+from headworks.errors import Error, NotFound, Refused
+from headworks.host.releases.ignored_files import ignored_paths, is_in_work_tree
+
+CONFIG_COMMANDS = ("plan", "apply", "up", "validate")
+FILE_COMMANDS = ("deploy", "topic", "service", "secret", "access", "store", "stage")
+FILES_MAX = 50_000
+IGNORED_SHOWN_MAX = 5
+SIDECARS = ("", ".sha256", ".sig")
+_KEEPS_IGNORED = re.compile(rb"^skip_ignored: *false\b", re.MULTILINE | re.IGNORECASE)
+Reply = dict[str, Any]
+
+
+class LocalFiles:
+    """The files of one command line."""
+
+    def __init__(self, arguments: list[str]) -> None:
+        self._command = arguments[0]
+        self._named = {*arguments[1:], *(re.sub(r"^--[\w-]+=|^-\w*?f", "", word) for word in arguments[1:])}
+        self._directory: Path | None = None
+
+    def respond(self, request: Reply, write: Callable[[bytes], object]) -> None:
+        """Write a line of JSON, followed by `size` bytes."""
+        try:
+            with tempfile.TemporaryFile() as body:
+                reply = self._reply(request, body)
+                write(json.dumps({**reply, "size": body.tell()}).encode() + b"\n")
+                body.seek(0)
+                while chunk := body.read(CHUNK_BYTES):
+                    write(chunk)
+        except (Error, OSError) as error:
+            failure = error if isinstance(error, Error) else _file_error(error)
+            write(json.dumps({"error": failure.to_dict()}).encode() + b"\n")
+
+    def _reply(self, request: Reply, body: IO[bytes]) -> Reply:
+        kind, paths = request["kind"], request.get("paths", ())
+        if not self._named.issuperset(filter(None, paths)):
+            raise Refused("cannot send a file that is not on the command line")
+        if kind == "history" and self._directory is not None:
+            return _history(self._directory, request["commit"], request["blobs"])
+        if kind == "config" and self._command in CONFIG_COMMANDS:
+            directory, layers = _layers(paths[0], paths[1:])
+            return {"layers": layers, **self._pack(directory, request["excluded"], body, layers)}
+        if kind == "app" and self._command == "deploy" and paths[0]:
+            if os.path.isdir(paths[0]):
+                return self._pack(Path(paths[0]), request["excluded"], body)
+            self._directory = Path(paths[0]).parent
+            sidecars = [suffix for suffix in SIDECARS[1:] if os.path.isfile(paths[0] + suffix)]
+            return {"sidecars": sidecars, **_origin(self._directory)}
+        if kind == "file" and self._command in FILE_COMMANDS and request["suffix"] in SIDECARS:
+            with open(paths[0] + request["suffix"], "rb") as file:
+                while chunk := file.read(CHUNK_BYTES):
+                    _check_size(paths[0], body.tell() + len(chunk), 1)
+                    body.write(chunk)
+            return {}
+        raise Refused("cannot serve the server's request", hint="install the same version on both machines")
+
+    def _pack(self, directory: Path, excluded: list[str], body: IO[bytes], layers: Collection[str] = ()) -> Reply:
+        self._directory = directory
+        ignored = _ignored(directory)
+        names = dict.fromkeys(layers)
+        size_bytes = 0
+        for name in _walk(directory, excluded, set(ignored)):
+            names[name] = None
+            size_bytes += (directory / name).lstat().st_size
+            _check_size(str(directory), size_bytes, len(names))
+        with tarfile.open(fileobj=body, mode="w") as archive:
+            for name in names:
+                archive.add(directory / name, name, recursive=False)
+            private = [member.name for member in archive.getmembers() if member.isfile() and not member.mode & 0o044]
+        omitted = [name for name in ignored if not _is_excluded(directory / name, excluded)]
+        return {"ignored": omitted[:IGNORED_SHOWN_MAX], "private": private, **_origin(directory)}
+
+
+def _file_error(error: OSError) -> Error:
+    if isinstance(error, FileNotFoundError):
+        return NotFound(f"cannot find {error.filename}", hint="check the path on this machine")
+    return Refused(f"cannot send {error.filename or 'the files'}: {str(error.strerror or error).lower()}")
+
+
+def _check_size(path: str, size_bytes: int, files: int) -> None:
+    if size_bytes > UPLOAD_BYTES_MAX or files > FILES_MAX:
+        limit = f"{UPLOAD_BYTES_MAX >> 30} GiB or {FILES_MAX} files"
+        raise Refused(f"cannot send {path}: it exceeds {limit}", hint="list data in .gitignore, or pipe a file to `-`")
+
+
+def _layers(path: str | None, overlays: list[str]) -> tuple[Path, list[str]]:
+    """The directory of the configuration, and its files relative to that."""
+    base = file_of(path) if path else file_above(Path.cwd())
+    if base is None:
+        hint = "specify a file or directory"
+        raise NotFound("cannot find a platform.yaml in this directory or its parents", hint=hint)
+    files = [Path(os.path.abspath(file)) for file in (base, *map(file_of, overlays))]
+    directory = files[0].parent
+    for file in files:
+        if not file.is_relative_to(directory) or not file.is_file():
+            raise Refused(f"cannot send {file}: it is not a file in {directory}", hint="only that directory is sent")
+    return directory, [file.relative_to(directory).as_posix() for file in dict.fromkeys(files)]
+
+
+def _ignored(directory: Path) -> list[str]:
+    if any(_KEEPS_IGNORED.search(file.read_bytes()) for file in directory.glob("app.y*ml")):
+        return []
+    try:
+        return ignored_paths(directory) if is_in_work_tree(directory) else []
+    except Refused as error:
+        raise Refused(error.message, hint="install Git, or repair the repository") from None
+
+
+def _is_excluded(path: Path, excluded: list[str]) -> bool:
+    return path.name in excluded or os.path.exists(path / "pyvenv.cfg")
+
+
+def _walk(directory: Path, excluded: list[str], ignored: set[str]) -> Iterator[str]:
+    pending = [directory]
+    while pending:
+        for path in sorted(pending.pop().iterdir()):
+            name = path.relative_to(directory).as_posix()
+            if name in ignored or _is_excluded(path, excluded):
+                continue
+            if path.is_symlink() or path.is_file():
+                yield name
+            elif path.is_dir():
+                yield name
+                pending.append(path)
+
+
+def _origin(directory: Path) -> Reply:
+    """The checkout's ID has a random part, because CI machines share their names and paths."""
+    seed = os.urandom(16)
+    path = Path(client_path("id"))
+    with suppress(OSError):
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if not path.exists():
+            path.write_bytes(seed)
+        seed = path.read_bytes()
+    identity = repr((seed, directory.resolve(), directory.stat().st_ino))
+    return {"checkout": hashlib.sha256(identity.encode()).hexdigest()[:32], "git": git_revision(directory)}
+
+
+def _history(directory: Path, commit: str, blobs: list[str]) -> Reply:
+    """How HEAD relates to a commit, and which of these file versions are in its history."""
+    reply: Reply = {"shallow": _git(directory, "rev-parse", "--is-shallow-repository") == "true\n"}
+    if re.fullmatch(r"[0-9a-f]{7,64}", commit):
+        headers = (_git(directory, "cat-file", "commit", "HEAD") or "").partition("\n\n")[0]
+        is_parent = f"\nparent {commit}" in headers  # also in a clone of depth 1
+        reply["contains"] = is_parent or _git(directory, "merge-base", "--is-ancestor", commit, "HEAD") is not None
+        reply["behind"] = not reply["contains"] and _git(directory, "merge-base", "--is-ancestor", "HEAD", commit) == ""
+    objects = _git(directory, "rev-list", "--objects", "--full-history", "HEAD", "--", ".") if blobs else ""
+    reply["blobs"] = list({line.partition(" ")[0] for line in (objects or "").splitlines()}.intersection(blobs))
+    return reply
+
+
+def _git(directory: Path, *arguments: str) -> str | None:
+    if shutil.which("git") is None:
+        return None
+    command = ["git", *arguments]
+    result = subprocess.run(command, cwd=directory, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    return None if result.returncode else result.stdout.decode(errors="replace")

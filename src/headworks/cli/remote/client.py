@@ -1,0 +1,198 @@
+"""Runs `ssh`, and connects this process's streams, signals and files to the command on the server."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, suppress
+from functools import partial
+from itertools import count
+from typing import IO, TYPE_CHECKING, Any
+
+from headworks.cli.remote import protocol, terminal
+from headworks.cli.remote.address import SERVE_OPTION, SshAddress, parse_address
+from headworks.cli.remote.protocol import REQUESTS, STDERR, STDIN, STDOUT, FrameLink, in_thread
+from headworks.errors import Denied, Error, Refused, Unavailable
+from headworks.exit_codes import Exit
+
+if TYPE_CHECKING:
+    import socket
+
+PROGRAM = 'env PATH="$PATH:$HOME/.local/bin:/usr/local/bin" hw'  # a non-interactive shell reads no profile
+SSH_OPTIONS = ("-T", "-oServerAliveInterval=15", "-oRemoteCommand=none", "-oClearAllForwardings=yes")
+SSH_FAILED = 255
+BANNER_LINES_MAX = 1000
+
+
+def run_remotely(address: str, arguments: list[str]) -> int:
+    """Run a command on the server and return its exit status."""
+    try:
+        return _run(parse_address(address), arguments)
+    except KeyboardInterrupt:
+        return Exit.INTERRUPTED
+    except Error as error:
+        with suppress(OSError):
+            if "--json" in arguments and error.detail.get("unsent"):
+                print(json.dumps({"schema": "hw.error/1", **error.to_dict()}), flush=True)
+            print(f"hw: {error.message}", *error.hint.splitlines(), sep="\n  ", file=sys.stderr, flush=True)
+        return error.exit_code
+
+
+def _run(address: SshAddress, arguments: list[str]) -> int:
+    try:
+        ssh = shlex.split(os.environ.get("HEADWORKS_SSH") or "ssh") + (["-p", address.port] if address.port else [])
+        ssh += [*terminal.sharing_options([*ssh, address.destination]), *SSH_OPTIONS]
+        command = [*ssh, address.destination, f"{address.program or PROGRAM} {SERVE_OPTION}"]
+        with terminal.keyboard_signals_blocked():
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    except (OSError, ValueError) as error:
+        raise Refused(f"cannot run ssh: {error}", hint="install OpenSSH, or correct HEADWORKS_SSH") from None
+    assert process.stdin is not None and process.stdout is not None
+    try:
+        link = FrameLink(process.stdout, process.stdin.fileno())
+        link.send_message(version=protocol.VERSION, arguments=arguments, home=address.home, **_surroundings())
+        if _is_greeted(process.stdout):
+            return _ClientSession(link, arguments).run(address.destination)
+        status = process.wait()
+    finally:
+        process.terminate()
+    if status == Exit.DENIED:  # a shared connection would keep the revoked grant, even if the key gets a new one
+        subprocess.run([*ssh, "-O", "stop", address.destination], capture_output=True, check=False)
+        return status
+    if status == SSH_FAILED:
+        hint = "check the address, and that your key has an account or a valid grant there"
+        raise Unavailable(f"cannot connect to {address.destination} over SSH", hint=hint, unsent=True)
+    hint = "the server needs a version with remote operation; if it is not on PATH, add ?hw=PATH to the address"
+    raise Unavailable(f"cannot start hw on {address.destination}", hint=hint, unsent=True)
+
+
+def _is_greeted(source: IO[bytes]) -> bool:
+    """Skip the output of the server's shell startup files."""
+    for _ in range(BANNER_LINES_MAX):
+        line = source.readline(protocol.CHUNK_BYTES)
+        if not line or line == b"%s%d\n" % (protocol.GREETING, protocol.VERSION):
+            return bool(line)
+        if line.startswith(protocol.GREETING):
+            break
+    raise Refused("cannot use the server: its protocol differs", hint="install the same version on both machines")
+
+
+def _surroundings() -> dict[str, Any]:
+    is_merged = False
+    with suppress(OSError):
+        is_merged = os.path.sameopenfile(STDOUT, STDERR)
+    return {
+        "terminals": [fd for fd in (STDIN, STDOUT, STDERR) if os.isatty(fd)],
+        "size": _size(),
+        "merged": is_merged,
+        "variables": {name: os.environ[name] for name in protocol.TERMINAL_VARIABLES if name in os.environ},
+        "user": next(filter(None, map(os.environ.get, ("LOGNAME", "USER", "USERNAME"))), ""),
+    }
+
+
+def _size() -> tuple[int, int]:
+    for fd in (STDOUT, STDERR, STDIN):
+        with suppress(OSError):
+            columns, rows = os.get_terminal_size(fd)
+            return rows, columns
+    return 0, 0
+
+
+class _ClientSession:
+    def __init__(self, link: FrameLink, arguments: list[str]) -> None:
+        self._link = link
+        self._arguments = arguments
+        self._cleanup = ExitStack()
+        self._output_error: OSError | None = None
+
+    def run(self, server: str) -> int:
+        link = self._link
+        writers = [in_thread(self._print, fd) for fd in (STDOUT, STDERR)]
+        for task in (self._serve_requests, self._send_heartbeats, self._watch_stdout):
+            in_thread(task)
+        terminal.handle_signals(
+            lambda name: in_thread(partial(link.send_message, signal=name)),
+            lambda: in_thread(partial(link.send_message, size=_size())),
+        )
+        with self._cleanup:
+            result = next((message for message in link.messages() if "exit" in message), None)
+            for fd, writer in zip((STDOUT, STDERR), writers, strict=True):
+                link.channels[fd].receive(protocol.END)
+                writer.join()
+        if result is None:
+            hint = "a change that was already submitted continues; check `hw status`"
+            raise Unavailable(f"cannot continue: the connection to {server} was lost", hint=hint)
+        if result.get("revoked"):
+            raise Denied("cannot continue: your grant was revoked or has expired")
+        if self._output_error is not None:
+            raise Error(f"cannot write the output: {str(self._output_error.strerror).lower()}")
+        return int(result["exit"])
+
+    def _print(self, fd: int) -> None:
+        error = self._link.channels[fd].drain(partial(protocol.write_fully, fd))
+        if fd == STDOUT and not isinstance(error, BrokenPipeError):
+            self._output_error = error
+
+    def _watch_stdout(self) -> None:
+        terminal.wait_for_hangup(STDOUT)
+        self._link.send(protocol.STOP, STDOUT)
+
+    def _send_heartbeats(self) -> None:
+        while True:
+            time.sleep(protocol.HEARTBEAT_S)
+            self._link.send_message()
+
+    def _serve_requests(self) -> None:
+        channel = self._link.channels[REQUESTS]
+        checkout = None
+        line = b""
+        while len(line) <= protocol.MESSAGE_BYTES_MAX and (chunk := channel.read()):
+            line += chunk
+            if not line.endswith(b"\n"):
+                continue
+            request = json.loads(line)
+            line = b""
+            if request["kind"] == "stdin":
+                self._forward_stdin()
+                channel.write(b"{}\n")
+            elif request["kind"] == "listen" and self._arguments[0] == "console":
+                channel.write(b'{"port": %d}\n' % self._listen())
+            else:
+                from headworks.cli.remote.checkout import LocalFiles
+
+                checkout = checkout or LocalFiles(self._arguments)
+                with suppress(BrokenPipeError):
+                    checkout.respond(request, channel.write)
+
+    def _forward_stdin(self) -> None:
+        """Only on request, so that other commands leave the input of a shell loop alone."""
+        if os.isatty(STDIN):
+            self._cleanup.enter_context(terminal.raw_input_mode())
+        in_thread(self._link.channels[STDIN].fill, self._read_stdin)
+
+    def _read_stdin(self, size: int) -> bytes:
+        while True:
+            try:
+                return os.read(STDIN, size)
+            except BlockingIOError:
+                time.sleep(0.01)
+
+    def _listen(self) -> int:
+        import socket
+
+        listener = socket.create_server(("127.0.0.1", 0))
+        in_thread(self._accept, listener)
+        return int(listener.getsockname()[1])
+
+    def _accept(self, listener: socket.socket) -> None:
+        for number in count(protocol.FIRST_TUNNEL):
+            connection, _ = listener.accept()
+            if channel := self._link.open_channel(number):
+                self._link.send_message(tunnel=number)
+                in_thread(protocol.splice, channel, connection)
+            else:
+                connection.close()

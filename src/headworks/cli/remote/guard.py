@@ -1,0 +1,177 @@
+"""The `hw` group for a remote caller: checks each command after click has parsed it, and fetches its files.
+
+The check sees the very parameters that the command receives. Path parameters stay strings until it has passed, because
+click would open them on the server.
+"""
+
+from __future__ import annotations
+
+import copy
+import os
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
+from functools import partial
+from typing import Any
+
+import click
+
+from headworks import deprecations
+from headworks.cli.context import CliContext
+from headworks.cli.main import Commands, hw
+from headworks.cli.remote import policy
+from headworks.cli.remote.caller import RemoteCaller
+from headworks.client.find_home import find_home
+from headworks.client.grant import as_platform
+from headworks.errors import Denied, Error, Refused
+from headworks.host.accounts import user_of
+from headworks.model.limits import NAME
+from headworks.roles import name_in_app, outside_app
+
+ON_SERVER = "log in to the server and run the command there"
+
+
+class GuardedCommands(Commands):
+    """Has guarded copies of all commands."""
+
+    def __init__(self, caller: RemoteCaller) -> None:
+        super().__init__("hw", params=hw.params, context_settings=hw.context_settings)
+        self._caller = caller
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """The guarded copy of a top-level command."""
+        command = super().get_command(ctx, cmd_name)
+        return command and self._guarded(command, cmd_name)
+
+    def _guarded(self, original: click.Command, name: str) -> click.Command:
+        if replaced := deprecations.COMMANDS.get(f"hw {name}"):
+            name = replaced.by.removeprefix("hw ")
+        command = copy.copy(original)
+        command.params = list(map(copy.copy, original.params))
+        for parameter in filter(_is_path, command.params):
+            parameter.type = click.STRING
+        command.callback = partial(self._invoke, original, name)
+        if isinstance(command, click.Group):
+            command.commands = {word: self._guarded(item, f"{name} {word}") for word, item in command.commands.items()}
+        return command
+
+    def _invoke(self, command: click.Command, name: str, /, **values: Any) -> Any:
+        context, caller = click.get_current_context(), self._caller
+        cli: CliContext = context.obj
+        assert command.callback is not None
+        if context.invoked_subcommand is not None:
+            return command.callback(**values)
+        try:
+            if caller.home is not None and cli.home_given is not None:
+                raise Denied("cannot select another platform: your grant is valid only for its own")
+            authorize(command, name, values, caller.role, caller.app)
+        except Denied as error:
+            from headworks.client.changes import record_change
+
+            assert caller.home is not None
+            record_change(caller.home, name, outcome="refused", error=error.message, by=caller.name)
+            raise
+        _share_scratch(cli, caller)
+        if policy.reads_stdin(name, values):
+            caller.forward_stdin()
+        else:
+            os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+        with _prepared(cli, caller, command, name, values):
+            return _remote_variant(cli, caller, name, command.callback)(**values)
+
+
+def authorize(command: click.Command, name: str, values: dict[str, Any], role: str, app: str) -> None:
+    """Raise Denied or Refused, or narrow `values` to the grant's app."""
+    policy.check_command(name, role, app)
+    for parameter in command.params:
+        if values.get(parameter.name or "") not in (None, False, ()):
+            _check_parameter(name, parameter, values, role)
+    if role == "admin":
+        return
+    if name == "topic tail":
+        policy.check_topic(values["name"])
+    if app:
+        _limit_to_app(name, values, app)
+    if name in ("upgrade", "rollback"):  # these also update Headworks itself, without the API
+        target = values["app"] or ("main" if name == "rollback" else "")
+        if not NAME.fullmatch(target) or target == "headworks":
+            raise Denied("cannot change the version of Headworks: that needs the role admin", hint="specify an app")
+
+
+def _check_parameter(name: str, parameter: click.Parameter, values: dict[str, Any], role: str) -> None:
+    value = values[parameter.name or ""]
+    shown = parameter.opts[-1] if isinstance(parameter, click.Option) else str(parameter.name).upper()
+    if role != "admin" and parameter.name in policy.ADMIN_PARAMETERS.get(name, ()):
+        raise Denied(f"cannot run `hw {name}` with {shown}: that needs the role admin")
+    if parameter.name in policy.SERVER_PARAMETERS.get(name, ()):
+        raise Refused(f"cannot run `hw {name}` with {shown} over SSH", hint=ON_SERVER)
+    if parameter.name == policy.PACKAGE_PARAMETERS.get(name) or (name, parameter.name) == ("upgrade", "release"):
+        is_server_path = "://" not in value and (
+            "/" in value or value.startswith(".") or value.endswith((".whl", ".gz"))
+        )
+    else:
+        is_sent = parameter.name in policy.SENT_PATHS.get(name, ())
+        is_name = value == "-" or ((name, parameter.name) == ("test", "source") and values["deployed"])
+        is_server_path = isinstance(parameter.type, click.Path) and not (is_sent or is_name)
+    if is_server_path:
+        hint = "pass `-` and redirect stdout to a local file" if name in policy.STDOUT_PATHS else ON_SERVER
+        raise Refused(f"cannot use a path as {shown} of `hw {name}` over SSH", hint=hint)
+
+
+def _limit_to_app(name: str, values: dict[str, Any], app: str) -> None:
+    if values.get("app") not in (None, app):
+        raise outside_app(f"access the app {values['app'][:80]!r}", app)
+    if values.get("names"):
+        values["names"] = tuple(name_in_app(word, app) for word in values["names"])
+    if name in ("status", "why", "run"):
+        if not values["name"]:
+            raise outside_app(f"run `hw {name}` without the name of a unit", app)
+        values["name"] = name_in_app(values["name"], app)
+    if name in ("logs", "releases", "rollback", "upgrade"):
+        values["app"] = app
+
+
+def _is_path(parameter: click.Parameter) -> bool:
+    return isinstance(parameter.type, (click.Path, click.File))
+
+
+def _share_scratch(cli: CliContext, caller: RemoteCaller) -> None:
+    """Root switches to the platform's user as soon as the command uses the home."""
+    with suppress(Error):
+        if os.geteuid() == 0 and (user := user_of(find_home(cli.home_given))):
+            for path in (caller.scratch / "files", caller.scratch):
+                os.chown(path, user.pw_uid, user.pw_gid)
+
+
+def _prepared(
+    cli: CliContext, caller: RemoteCaller, command: click.Command, name: str, values: dict[str, Any]
+) -> AbstractContextManager[object]:
+    """Replace the client's paths with those of their copies. Returns the context in which the command runs."""
+    if name == "deploy":
+        from headworks.cli.remote.deployment import received_app
+
+        return received_app(cli, caller, values)
+    if name in ("plan", "apply", "up", "validate"):
+        from headworks.cli.remote.working_copy import receive_config
+
+        receive_config(cli, caller, name, values)
+    else:
+        for parameter in filter(_is_path, command.params):
+            if name != "test" and (value := values.get(key := parameter.name or "")):
+                fetch = partial(_fetched, caller, parameter)
+                values[key] = tuple(map(fetch, value)) if isinstance(value, tuple) else fetch(value)
+    return as_platform() if name in policy.PRIVILEGED_READERS else nullcontext()
+
+
+def _fetched(caller: RemoteCaller, parameter: click.Parameter, path: str) -> Any:
+    copied = path if path == "-" else caller.fetch_file(path)
+    return parameter.type.convert(copied, parameter, click.get_current_context())
+
+
+def _remote_variant(
+    cli: CliContext, caller: RemoteCaller, name: str, callback: Callable[..., Any]
+) -> Callable[..., Any]:
+    if name != "console":
+        return callback
+    from headworks.cli.remote.console_tunnel import open_console
+
+    return partial(open_console, cli, caller)

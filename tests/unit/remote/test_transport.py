@@ -1,0 +1,43 @@
+"""SSH addresses, the choice between local and remote, and the frame format."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+
+from headworks.cli.remote.address import is_local, parse_address, split_home
+from headworks.cli.remote.protocol import WINDOW_FRAMES, FrameLink
+from headworks.errors import Refused
+
+MESSAGE = b'\0\0\0\0\0\0\0\0\x0b{"exit": 3}'
+OUTPUT = b"\1\0\0\0\1\0\0\0\2hi"
+
+
+def test_addresses() -> None:
+    assert parse_address("ssh://plant/") == ("plant", "", "", "")
+    assert parse_address("ssh://ann@[::1]:2222/var/lib/hw?hw=sudo hw") == ("ann@::1", "2222", "/var/lib/hw", "sudo hw")
+    assert [parse_address(f"ssh://h/{home}").home for home in ("name", "~/a/b")] == ["name", "~/a/b"]
+
+
+@pytest.mark.parametrize("rest", ["", "-oProxyCommand=id", "-l@h", "a:pw@h", "h:0", "h:70000", "h;id", "h?x=1"])
+def test_invalid_addresses(rest: str) -> None:
+    with pytest.raises(Refused):
+        parse_address(f"ssh://{rest}")
+
+
+@pytest.mark.parametrize("rest", ["ps", "exec web -- tool --home x --help", "service exec db psql -h y --home x"])
+def test_the_options_of_other_programs_are_passed_on(rest: str) -> None:
+    assert split_home(["--home", "a", "--home=b", *rest.split()]) == ("b", rest.split())
+    assert not is_local(rest.split())
+
+
+def test_frames() -> None:
+    link = FrameLink(io.BytesIO(OUTPUT + b"\3\0\0\0\1\0\0\0\0" + MESSAGE + MESSAGE[:-1]), -1)
+    assert list(link.messages()) == [{"exit": 3}]
+    assert [link.channels[1].read() for _ in range(2)] == [b"hi", b""]
+
+
+@pytest.mark.parametrize("frames", [OUTPUT * (WINDOW_FRAMES + 1), b"\xff" * 9, b"\0" * 8 + b"\1" + b"7"])
+def test_a_violation_ends_the_connection(frames: bytes) -> None:
+    assert not list(FrameLink(io.BytesIO(frames + MESSAGE), -1).messages())
