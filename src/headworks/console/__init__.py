@@ -8,7 +8,7 @@ The console is a separate, stateless process (`__main__.py`). It serves `static/
 
 **To add a page** called `topics`:
 
-1. Add any missing endpoint to `system/api/`, and to the allowlist in `platform_calls.py`.
+1. Add any missing endpoint to `system/api/`, with the `role` that it needs.
 2. Write `static/pages/topics.js`, which exports a function that returns elements:
 
        import { h, panel, command } from "../parts.js";

@@ -101,7 +101,7 @@ class AuthorizedKeys:
             own = b"".join(self._line(id, key) for id, key in sorted(keys.items()) if id not in bypassing)
             if own and others and not others.endswith(b"\n"):
                 others += b"\n"
-            if others + own != before:
+            if sorted((others + own).split(b"\n")) != sorted(before.split(b"\n")):
                 mode = path.stat().st_mode & 0o777 if before else 0o600
                 files.replace(path, others + own, durable=True, mode=mode, shared=True)
             return bypassing

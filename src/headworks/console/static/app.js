@@ -40,7 +40,7 @@ function drawMenu() {
   const current = view && (view.name.within ?? view.name.name);
   const wrong = Math.max(known.alerts?.all ?? 0, lostNodes().length); // a lost node is noticed before it is a condition
   const counts = { overview: wrong, units: known.counts?.all };
-  patch(byId("nav"), PAGES.filter((page) => page.title).map(({ name, title }) =>
+  patch(byId("nav"), PAGES.filter((page) => page.title && (!page.role || page.role === known.me?.role)).map(({ name, title }) =>
     h("a", { "data-key": name, href: `#/${name}`, "aria-current": name === current && "page" }, title,
       counts[name] ? h("span", { class: name === "overview" ? "count bad" : "count" }, count(counts[name])) : null)));
   const page = view?.args[0] ?? view?.name.title ?? "";

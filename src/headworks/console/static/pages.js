@@ -22,6 +22,7 @@ import { page as events } from "./pages/events.js";
 import { page as machines } from "./pages/machines.js";
 import { page as health } from "./pages/health.js";
 import { page as volumes } from "./pages/volumes.js";
+import { page as access } from "./pages/access.js";
 
 export const PAGES = [
   { name: "overview", title: "Overview", page: overview },
@@ -47,4 +48,5 @@ export const PAGES = [
   { name: "machines", title: "Machines", page: machines },
   { name: "health", title: "Health", page: health },
   { name: "volumes", within: "health", page: volumes },
+  { name: "access", title: "Access", role: "admin", page: access },
 ];

@@ -87,7 +87,9 @@ def reference() -> str:
         if not is_for_units(declared.path):
             more = [f"body `{declared.body.__name__}`"] if declared.body is not None else []
             more += [", ".join(f"`{name}`" for name in declared.query)] if declared.query else []
+            roles = " or ".join(declared.roles) + (" (console)" if declared.is_in_console else "")
             rows.append(
-                f"| `{declared.method} {_KIND.sub('}', declared.path)}` | {declared.summary} | {'; '.join(more)} |\n"
+                f"| `{declared.method} {_KIND.sub('}', declared.path)}` | {declared.summary} | {'; '.join(more)} "
+                f"| {roles} |\n"
             )
-    return f"| call | answers | takes |\n|---|---|---|\n{''.join(rows)}"
+    return f"| call | answers | takes | role |\n|---|---|---|---|\n{''.join(rows)}"
