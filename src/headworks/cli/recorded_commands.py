@@ -5,6 +5,7 @@ A command that is in no list is recorded here, and fails tests/unit/cli/test_rec
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -57,6 +58,10 @@ def is_recorded_here(command: str, parameters: Mapping[str, Any]) -> bool:
     """Whether `hw` itself records this invocation."""
     if any(parameters.get(name) for name in _PREVIEWS):
         return False
+    if parameters.get("yes") is False and not (parameters.get("resume") or parameters.get("abort")):
+        return False  # it only describes the change
+    if command == "topic produce":
+        return "HEADWORKS_RUN" not in os.environ  # the data traffic of a unit
     if command == "backup":
         return any(parameters.get(name) for name in ("kit", "revoke", "maintain"))
     if command in ("upgrade", "rollback"):

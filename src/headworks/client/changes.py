@@ -37,7 +37,7 @@ class DirectChange:
         """Record the outcome. A failure to do so is only a warning, since the change has already been made."""
         try:
             self._pending.finish({**self._record, "outcome": outcome, "error": error})
-        except FileNotFoundError:  # the platform has never run, so it has no history
+        except (FileNotFoundError, PermissionError):  # it has never run, or this user is only a Kafka client
             return
         except OSError as failure:
             if outcome in ("done", "started"):

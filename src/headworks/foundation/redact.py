@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterable
 from itertools import chain
 from typing import Any, AnyStr
-from urllib.parse import quote, quote_plus
+from urllib.parse import quote, quote_plus, unquote
 
 from headworks.foundation.regexes import regex
 
@@ -33,6 +33,7 @@ _PATTERNS = (
 
 
 _NAME = regex(_NAMES, re.IGNORECASE)
+_ALARM_ID = regex(r"(rule:[^:]+:)([^@]+)(.*)")
 _VARIABLES = frozenset({"env", "vars", "headers", "options"})  # fields of a unit spec that map names to user values
 # Clients navigate by these API fields, so they stay intact when a password happens to be `shop` or `postgres`.
 _IDENTIFIERS = frozenset({
@@ -78,24 +79,30 @@ class Redactor:
         """Redact known secrets in arbitrary bytes."""
         return _replace(data, self._byte_forms, MARK.encode())
 
+    def identifier(self, name: str) -> str:
+        """Redact the record key in the ID of an alarm, `rule:NAME:KEY@NODE`. Other identifiers are names."""
+        if (match := _ALARM_ID.fullmatch(name)) is None or not self.has_known(key := unquote(match[2])):
+            return name
+        return match[1] + quote(self.known(key)) + match[3]
+
     def excerpt(self, line: bytes, chars_max: int) -> str:
         """Redact a line of output and then truncate it; the opposite order would expose the start of a secret."""
         return self(self.known_bytes(line)[: 4 * chars_max].decode("utf-8", "replace"))[:chars_max]
 
-    def cleaned(self, value: Any, *, settings: bool = False, field: str = "") -> Any:
+    def cleaned(self, value: Any, *, settings: bool = False, field: str = "", keeps_ids: bool = False) -> Any:
         """Redact known secrets in an API response or event. `settings` also applies the patterns."""
         if isinstance(value, str):
             if field in _IDENTIFIERS:
-                return value
+                return value if keeps_ids else self.identifier(value)
             return self(value) if settings else self.known(value)
         if isinstance(value, list | tuple):
-            return [self.cleaned(item, settings=settings, field=field) for item in value]
+            return [self.cleaned(item, settings=settings, field=field, keeps_ids=keeps_ids) for item in value]
         if isinstance(value, dict):
             has_user_keys = field in _VARIABLES or field == "labels"
             return {
                 name: MARK
                 if settings and isinstance(item, str) and is_secret_name(name)
-                else self.cleaned(item, settings=settings, field="" if has_user_keys else name)
+                else self.cleaned(item, settings=settings, field="" if has_user_keys else name, keeps_ids=keeps_ids)
                 for name, item in value.items()
             }
         return value

@@ -129,7 +129,7 @@
 - {section: Unit, at: stages.s, with: {from: t, to: u, sql: "select count(*) as n from records", window: 1m}, set: {window: 2m, late: 9s}}
 - {section: Unit, at: stages.s, with: {from: t, to: u, plugin: a}, set: {plugin: b, options: {a: b}}}
 - {section: Unit, at: stages.feed, with: {fields: {c: c}}, set: {fields: {c: d}, units: {c: K}, format: form, raw: u}}
-- {section: Unit, at: stages.s, with: {from: "modbus://*", to: u, hosts: [a], tags: a.csv}, set: {hosts: [a, b], tags: b.csv}}
+- {section: Unit, at: stages.s, with: {from: "modbus://*", to: u, hosts: [a], tags: "csv:a.csv"}, set: {hosts: [a, b], tags: "csv:b.csv"}}
 - section: StageState
   at: stages.s.state
   file: {stages: {s: {from: t, to: u, sql: select previous.c as c from records}}}
@@ -182,7 +182,7 @@
   with: {dump: [a], load: [a]}
   set: {directory: d, size: 1GB, dump: [b], load: [b], timeout: 9m}
 - {section: Data, at: services.web.data, with: {timeout: 1m}, file: {volumes: {v: {}}}, set: {volume: v, exclude: x, backup: false}}
-- {section: Data, at: services.web.data, set: {load_at_start: true}, needs: {dump: [a]}}
+- {section: Data, at: services.web.data, file: {services: {web: {ready: {tcp: 1}}}}, set: {load_at_start: true}, needs: {dump: [a]}}
 - {section: DataSnapshot, at: services.web.data.snapshot, set: {flush: [a], command: [a], exclude: x}}
 - section: Publish
   at: services.web.publish

@@ -50,8 +50,8 @@ FILES = {
     "b.env": "A=2\n",
     "a.json": '{"type": "object", "version": "2.0"}',
     "b.json": '{"type": "object", "version": "2.1"}',
-    "a.csv": "name,address,type\nc,40001,uint16\n",
-    "b.csv": "name,address,type\nc,40002,uint16\n",
+    "a.csv": "name,table,address,type\nc,holding,1,uint16\n",
+    "b.csv": "name,table,address,type\nc,holding,2,uint16\n",
     "days.txt": "2030-03-01\n",
     "more.yaml": "services: {more: {command: [sh]}}\n",
 }

@@ -188,13 +188,13 @@ def test_a_search_for_one_instance_does_not_decode_the_events_of_the_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test() -> None:
-        history, decoded, decode = History(tmp_path), list[Record](), history_module._entry
+        history, decoded, decode = History(tmp_path), list[Record](), history_module.entry_of
         work = start_task(history.run())
         names = ["main/web", *(f"main/web.{number}" for number in range(1, 3000))]
         notes = [HistoryEvent("Tested", name, 1.0, name, {"unit": "main/web"}) for name in names]
         history.publish(Batch(1, (), tuple(notes)))
         await wait_for_async(lambda: _true(history.last_seq == len(names)), "everything to be published")
-        monkeypatch.setattr(history_module, "_entry", lambda record: decoded.append(record) or decode(record))
+        monkeypatch.setattr(history_module, "entry_of", lambda record: decoded.append(record) or decode(record))
         assert _texts(await history.latest_about(10, {"main/web", "main/web.1"})) == ["main/web", "main/web.1"]
         assert len(decoded) == 2
         await _close(history, work)

@@ -19,6 +19,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import allow_move, output_options, overwrite_option, timeout
 from headworks.client import Answer
+from headworks.client.change_origin import note_revision
 from headworks.errors import NotFound
 from headworks.model.limits import NAME
 from headworks.model.releases import OF_FILES, OF_PLATFORM
@@ -47,6 +48,7 @@ def new_app(_context: click.Context, _parameter: click.Parameter, name: str | No
     help="Set a variable of app.yaml, in later deployments too. Repeatable.",
 )
 @click.option("--unset", multiple=True, metavar="NAME", help="Remove a variable that was set. Repeatable.")
+@click.option("--plan", "only_plan", is_flag=True, help="Show the settings that would change, without deploying.")
 @allow_move
 @overwrite_option
 @timeout
@@ -70,11 +72,18 @@ def deploy(cli: CliContext, /, source: str, *, label: str | None, timeout_s: flo
     path = Path(source)
     if not path.exists():
         raise NotFound(f"cannot find {source}", hint="specify an app directory or archive")
+    if path.is_dir():
+        note_revision(path)
     app_source = Source(path, os.path.normpath(source)) if path.is_dir() else deployment.archive_source(path)
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     app_source = replace(app_source, label=label or app_source.label, deadline=deadline, again=options["again"])
     variables = parse_variables(options["variables"], options["unset"])
     app_source = replace(app_source, app=options["app"] or "", installs=True, variables=variables)
+    if options["only_plan"]:
+        from headworks.cli.releases.app_plan import show_app_plan
+
+        show_app_plan(cli, app_source)
+        return
     response = deployment.deploy(Listener(cli.message), cli.client(), app_source, allow_move=options["allow_move"])
     show_result(cli, response)
 

@@ -16,6 +16,7 @@ from headworks.cli.options import home_option, output_options, timeout
 from headworks.cli.progress import until_closed
 from headworks.cli.text import Display, columns
 from headworks.client import CHANGE_S, Answer
+from headworks.client.changes import record_change
 from headworks.client.find_home import is_running
 from headworks.client.responses import SecretChange, SecretCopies, SecretEntry, SecretList
 from headworks.config.reading.text_files import FILE_BYTES_MAX
@@ -133,9 +134,14 @@ def sync(cli: CliContext, force: bool, timeout_s: float | None) -> None:
         raise click.exceptions.Exit(Exit.UNMET)
 
 
+def _uses_api(cli: CliContext) -> bool:
+    """Only the API checks to which app a secret belongs."""
+    return cli.is_restricted or is_running(cli.home)
+
+
 def _settled_names(cli: CliContext) -> set[str]:
     """The secrets that the caller may list, and on which the reachable nodes agree."""
-    if not is_running(cli.home):
+    if not _uses_api(cli):
         return SecretFiles(cli.home).names()
     entries = cli.client().fetch(SecretList, "GET", "/v1/secrets", timeout_s=CHANGE_S)["secrets"]
     unsettled = {entry["name"] for entry in entries if entry["status"] not in ("shared", "local")}
@@ -150,7 +156,7 @@ def ls(cli: CliContext) -> None:
 
     Exits with status 3 if a server is unreachable, or a node has an outdated or conflicting copy.
     """
-    if is_running(cli.home):
+    if _uses_api(cli):
         response = cli.client().fetch(SecretList, "GET", "/v1/secrets", timeout_s=CHANGE_S)
     else:
         cli.message("the platform is not running, so users and other nodes are not shown", "yellow")
@@ -248,8 +254,8 @@ def _store(
     cli: CliContext, name: str, value: str, *, local: bool, force: bool, restart: bool, node: str | None = None
 ) -> SecretChange:
     check_value(name, value)
-    is_backup_key = node is None and _add_backup_key(cli, name, value)
-    if node is not None or is_running(cli.home):
+    is_backup_key = node is None and not cli.is_restricted and _add_backup_key(cli, name, value)
+    if node is not None or _uses_api(cli):
         body = {"value": value, "local": local, "force": force, "restart": restart}
         change = cli.client().fetch(SecretChange, "PUT", _path(name, node), body, timeout_s=CHANGE_S)
     else:
@@ -279,6 +285,7 @@ def _set_while_stopped(cli: CliContext, name: str, value: str, *, local: bool, r
     files = SecretFiles(cli.home)
     version = next_version([files.copy(name)], time.time(), files.new_lineage())
     files.write(name, value, None if local else msgspec.structs.replace(version, restart=restart))
+    record_change(cli.home, "secret set", [name])
     has_peers = not local and (cli.home / Layout.NODE_IDENTITY).exists()
     pending = {EVERY: "cannot contact other nodes: this node is not running"} if has_peers else {}
     return cast(SecretChange, msgspec.structs.asdict(secrets.SecretChange(name, not local, [], pending)))

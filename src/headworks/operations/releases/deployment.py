@@ -35,6 +35,7 @@ from headworks.host.releases.folders import ARCHIVE_ENDINGS, SIGNATURE, AppFolde
 from headworks.host.releases.shared_paths import adopt, reconcile
 from headworks.host.releases.shared_sources import is_kept, kept_source, pins_file, read_note
 from headworks.host.releases.signatures import checked_archive
+from headworks.model.changes import SettingChange
 from headworks.model.placement import Node
 from headworks.model.routes import public_urls
 from headworks.model.specs import PlatformSpec, UnitSpec
@@ -134,7 +135,17 @@ def announce(listener: Listener, client: Client, complete: CompleteRelease, reso
         raise
     if complete.folder is not None:
         complete.folder.complete()
+    _report_settings(listener, response)
     return response
+
+
+def _report_settings(listener: Listener, deployment: Upgrade) -> None:
+    """Report the settings that differ from the running release. Files are expected to differ."""
+    for setting in msgspec.convert(deployment.get("settings", []), list[SettingChange]):
+        if setting.risk:
+            listener.step(f"! {setting} ({setting.warning})", "red")
+        elif deployment["from"] and not setting.is_release_content:
+            listener.step(str(setting))
 
 
 def _adopt_shared(listener: Listener, client: Client, prepared: CompleteRelease) -> None:

@@ -30,9 +30,14 @@ def event_of(record: ChangeRecord, redactor: Redactor) -> HistoryEvent:
     def clean(text: str, chars_max: int = TEXT_CHARS_MAX) -> str:
         return masked("", _valid(text[: 20 * chars_max]), redactor)[:chars_max]
 
+    has_keys = record.action.startswith(("alert", "values", "store"))  # other subjects are names, which stay intact
+
     def names(items: list[str]) -> list[str]:
         return [
-            clean(name, NAME_CHARS_MAX) if ":" in name else _valid(name)[:NAME_CHARS_MAX] for name in items[:NAMES_MAX]
+            clean(redactor.identifier(name), NAME_CHARS_MAX)
+            if has_keys or ":" in name
+            else _valid(name)[:NAME_CHARS_MAX]
+            for name in items[:NAMES_MAX]
         ]
 
     plan, git = _bounded(record.plan), record.git

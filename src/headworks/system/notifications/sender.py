@@ -54,7 +54,7 @@ def compose(
         value = redactor.cleaned({**event, "data": event_data(notice.alert)})
         output = last_output(home, notice.id, run, redactor) if run else []
         id = notice.id if notice.alert.problem.shared else on_node(notice.id, node)
-        link = console and f"{console}/#/{_console_page(notice, id)}"
+        link = console and f"{console}/#/{_console_page(notice, redactor.identifier(id))}"
         records.append({"topic": EVENTS_TOPIC, "value": value, "output": output, "link": link})
     return alert_of(records, platform, socket.gethostname(), home=str(home))
 

@@ -13,6 +13,7 @@ from typing import Literal
 
 import msgspec
 
+from headworks.config.known_secrets import load_redactor
 from headworks.core.cluster.revocations import pending_revocations
 from headworks.core.config_history import applied_before
 from headworks.core.releases import upgrade_gate
@@ -342,7 +343,8 @@ async def _begin(
     for number in numbers:
         await asyncio.to_thread(validate_release.check_transition, state, number, release, now, limit)
     before, after = units_of(state, app, numbers[-1]), release.spec.units
-    planned = [WaveShape(*wave) for wave in plan_waves(before, after, runs_tasks=mode != "back")]
+    redactor = await asyncio.to_thread(load_redactor, Path(context.home))
+    planned = [WaveShape(*wave) for wave in plan_waves(before, after, redactor, runs_tasks=mode != "back")]
     old_name = name_of(state, app, numbers[-1]) if numbers[-1] else ""
     settings = await release_settings(context, release_of(state, app, numbers[-1]), release)
     in_order = planned[::-1] if mode == "back" else planned

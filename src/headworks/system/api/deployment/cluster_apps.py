@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from headworks.config.known_secrets import load_redactor
 from headworks.core.cluster.apply_assignment import full_release
 from headworks.core.cluster.convergence import NodeRelease, missing_instances, node_releases
 from headworks.core.releases.deployed_apps import release_of
@@ -115,8 +117,11 @@ async def change(
         validate_release.check_rollback(cluster_history(registry.apps[app], registry.releases[app]), new)
     if release is not None and not body.allow_move:
         several.check_storage(app, release)
-    units = [full_release(side) if side is not None else {} for side in (old, new)]
-    planned = [WaveShape(*wave) for wave in plan_waves(*units, runs_tasks=not is_back)] if old or new else []
+    redactor = await asyncio.to_thread(load_redactor, Path(context.home))
+    before, after = [full_release(side) if side is not None else {} for side in (old, new)]
+    planned = (
+        [WaveShape(*wave) for wave in plan_waves(before, after, redactor, runs_tasks=not is_back)] if old or new else []
+    )
     settings = await _settings(context, app, registry.apps[app].current, new) if new or not number else []
     response = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned, settings)
     if body.plan:

@@ -9,9 +9,11 @@ Called by `apps.py` for the app `main`. `core/config_history.py` keeps the earli
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 import msgspec
 
+from headworks.config.known_secrets import load_redactor
 from headworks.config.planning import Change
 from headworks.core.config_history import applied_before
 from headworks.core.releases.deployed_apps import from_files
@@ -42,9 +44,10 @@ async def roll_back_files(context: ApiContext, selector: str | int | None, by: s
     """Apply an earlier configuration, by default the previous one. The caller must hold `Controller.applying`."""
     state, now = context.controller.state, context.clock.now()
     old, release = from_files(state), _select_config(state, selector)
+    redactor = await asyncio.to_thread(load_redactor, Path(context.home))
     planned = [
         change
-        for _, changes in plan_waves(old.units if old is not None else {}, release.spec.units)
+        for _, changes in plan_waves(old.units if old is not None else {}, release.spec.units, redactor)
         for change in changes
     ]
     settings = await record_plan(context, old, release.spec)

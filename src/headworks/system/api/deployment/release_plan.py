@@ -12,6 +12,7 @@ import msgspec
 
 from headworks.config.planning import Change, plan
 from headworks.core.releases.upgrade_waves import Units, changed_units, restarts, sequences, waves
+from headworks.foundation.redact import Redactor
 from headworks.model.changes import SettingChange
 from headworks.model.releases import Release, is_release_task
 from headworks.model.specs import PlatformSpec, UnitSpec
@@ -19,10 +20,12 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.history.recording import record_plan
 
 
-def plan_waves(old: Units, new: Units, *, runs_tasks: bool = False) -> Iterator[tuple[int, list[Change]]]:
+def plan_waves(
+    old: Units, new: Units, redactor: Redactor | None = None, *, runs_tasks: bool = False
+) -> Iterator[tuple[int, list[Change]]]:
     """Yield the sequence number and changes of each wave that changes anything."""
     before = {name: _as_in(unit, new.get(name)) for name, unit in old.items()}
-    planned = plan(PlatformSpec("", before), PlatformSpec("", dict(new)))
+    planned = plan(PlatformSpec("", before), PlatformSpec("", dict(new)), redactor)
     numbers = sequences(old, new)
     for wave, number in enumerate(waves(old, new)):
         in_wave = [change for change in planned.changes if numbers[change.unit] == number]

@@ -19,6 +19,7 @@ from headworks.home import Layout
 from headworks.model.events import RecordsArchived
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.history.changes import catch_up
 from headworks.system.api.request_body import body_of, caller_of
 from headworks.system.cleanup.removable import KEPT_ARCHIVE
 from headworks.system.journals.process_folders import move_segments, restore_segments
@@ -52,6 +53,7 @@ async def archives(context: ApiContext, http: Http) -> Archives:
 async def archive(context: ApiContext, http: Http) -> Archives:
     """Archive the history and finished requests, or restore an archive."""
     body, by = await body_of(http, Archive, 1000), await caller_of(http)
+    await catch_up(context)  # needs the results of requests
     async with context.history.moving:
         done = await _put_away(context, by) if body.restore is None else await _restore(context, body.restore)
     return Archives(await asyncio.to_thread(_names, _directory(context)), done)

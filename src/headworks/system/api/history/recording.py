@@ -52,7 +52,10 @@ def recorded(context: ApiContext, declared: Endpoint, route: Route) -> Route:
 async def record_plan(context: ApiContext, old: PlatformSpec | None, new: PlatformSpec) -> list[SettingChange]:
     """Compare two configurations, and attach the redacted result to the change in progress."""
     home = Path(context.home)
-    settings = await asyncio.to_thread(lambda: changed_settings(old, new, redactor_for_plan(home, old, new)))
+    try:
+        settings = await asyncio.to_thread(lambda: changed_settings(old, new, redactor_for_plan(home, old, new)))
+    except (ValueError, LookupError) as error:  # a spec that no file produced; it must remain possible to replace it
+        settings = [SettingChange("plan", None, f"unavailable ({type(error).__name__})")]
     attach_plan(settings)
     return settings
 

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Annotated, TypeVar
+from urllib.parse import unquote
 
 import msgspec
 from msgspec.structs import replace
@@ -18,6 +19,7 @@ from headworks import names
 from headworks.core.alerts import complete_groups
 from headworks.core.cluster.alert_exchange import AlertExchange
 from headworks.errors import Error, NotFound, Refused
+from headworks.foundation.redact import MARK
 from headworks.model.alert_controls import NOTE_CHARS_MAX, silences_in
 from headworks.model.alert_rules import AlarmDetail, rule_unit, split_alarm_id
 from headworks.model.alerts import Alert, AlertAcknowledged
@@ -103,7 +105,7 @@ async def alerts(context: ApiContext, http: Http) -> Alerts:
     if calling_node(http):
         return await redacted(context, Alerts(shapes))
     response = await _with_other_nodes(context, shapes) if is_all else Alerts(shapes)
-    subject = local_id(context, http.query_params.get("about", ""))
+    subject = await original_id(context, local_id(context, http.query_params.get("about", "")))
     return replace(response, alerts=[alert for alert in response.alerts if subject in ("", alert.about)][:limit])
 
 
@@ -122,7 +124,7 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
     """Acknowledge an alert, which stops its reminders."""
     body = await body_of(http, Acknowledgement)
     by, note = await author_and_note(http, body.by, body.note)
-    subject = local_id(context, http.path_params["about"])
+    subject = await original_id(context, local_id(context, http.path_params["about"]))
     name, node = split_node(subject)
     if not node and split_alarm_id(name)[0] and name not in context.controller.state.alerts:
         subject = await _alarm_on_other_node(context, name)
@@ -145,6 +147,7 @@ async def exchange_alerts(context: ApiContext, http: Http) -> AlertExchange:
 
 async def acknowledge_ids(context: ApiContext, request: Acknowledgements) -> Acknowledged:
     """Update this node's alerts, copies included, and the originals. An offline node gets it from the copy later."""
+    request = replace(request, alerts=[await original_id(context, id) for id in request.alerts])
     selected = set(request.alerts)
     await context.alerts.replication.commit(
         AlertAcknowledged(id, request.by, request.note, request.release)
@@ -179,13 +182,13 @@ async def author_and_note(http: Http, by: str, note: str) -> tuple[str, str]:
 
 
 async def redacted(context: ApiContext, response: Shape) -> Shape:
-    """Remove this node's secrets from a response to another node."""
+    """Remove this node's secrets from a response to another node. IDs stay, since nodes match their copies by them."""
 
     def redact() -> Shape:
         redactor = context.secrets.redactor()
         if not redactor.has_known(msgspec.json.encode(response).decode()):
             return response
-        return msgspec.convert(redactor.cleaned(msgspec.to_builtins(response)), type(response))
+        return msgspec.convert(redactor.cleaned(msgspec.to_builtins(response), keeps_ids=True), type(response))
 
     return await asyncio.to_thread(redact)
 
@@ -245,6 +248,19 @@ def _of_node(alert: AlertShape, node: str) -> AlertShape:
 def local_id(context: ApiContext, id: str) -> str:
     """The ID without the name of this node, which links include."""
     return id.removesuffix(f"@{context.alerts.replication.node}")
+
+
+async def original_id(context: ApiContext, id: str) -> str:
+    """The ID of the open alarm that was shown with a redacted key. Other IDs are returned unchanged."""
+    if MARK not in unquote(id):
+        return id
+    redactor = await asyncio.to_thread(context.secrets.redactor)
+    matches = [other for other in context.controller.state.alerts if redactor.identifier(other) == id]
+    if len(matches) > 1:
+        raise Refused(
+            f"cannot choose among {len(matches)} alarms with a redacted key", hint="run `hw alert ls` on the server"
+        )
+    return next(iter(matches), id)
 
 
 async def _alarm_on_other_node(context: ApiContext, id: str) -> str:

@@ -19,7 +19,7 @@ from headworks.core.alert_history import (
 )
 from headworks.foundation.redact import Redactor
 from headworks.model.alert_controls import PATTERN_CHARS_MAX, matches_alert
-from headworks.model.alert_rules import alarm_id, split_alarm_id
+from headworks.model.alert_rules import split_alarm_id
 from headworks.model.events import HistoryEvent
 from headworks.model.merged_response import Unreachable, with_node_suffix
 from headworks.names import on_node, split_node
@@ -90,10 +90,7 @@ async def _local_history(
 
     @cache
     def visible(id: str) -> str:
-        rule, key = split_alarm_id(id)
-        if redactor is None or not redactor.has_known(key):
-            return id
-        return on_node(alarm_id(rule, redactor.known(key)), split_node(id)[1])
+        return redactor.identifier(id) if redactor else id
 
     @cache
     def matches(id: str) -> bool:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import secrets
+from urllib.parse import unquote
 
 import msgspec
 from msgspec.structs import replace
 
 from headworks.errors import NotFound, Refused
 from headworks.foundation.durations import span
+from headworks.foundation.redact import MARK
 from headworks.model.alert_controls import (
     CONTROLS_MAX,
     SILENCE_S_MAX,
@@ -24,7 +26,7 @@ from headworks.model.merged_response import Unreachable
 from headworks.system.alerts.shapes import SilenceShape, silence_shape
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.monitoring.alerts import author_and_note
+from headworks.system.api.monitoring.alerts import author_and_note, original_id
 from headworks.system.api.request_body import body_of
 
 ADVANCE_S_MAX = 366 * 86400.0
@@ -76,6 +78,9 @@ async def add_silence(context: ApiContext, http: Http) -> StoredSilence:
     """Suppress the notifications of matching alerts for a limited time."""
     body, now = await body_of(http, NewSilence), context.clock.now().wall
     by, note = await author_and_note(http, body.by, body.note)
+    pattern = await original_id(context, body.pattern) if body.exact else body.pattern
+    if MARK in unquote(pattern):
+        raise Refused("cannot add the silence: its key is redacted", hint="use a pattern with `*` instead")
     from_at = now if body.from_at is None else body.from_at
     if not 1 <= body.duration_s <= SILENCE_S_MAX:
         raise Refused(f"cannot add the silence: it must last between 1 s and {span(SILENCE_S_MAX)}")
@@ -83,7 +88,7 @@ async def add_silence(context: ApiContext, http: Http) -> StoredSilence:
         raise Refused("cannot add the silence: it must end in the future, and begin within a year")
     until_at = from_at + body.duration_s
     silence = Silence(
-        secrets.token_hex(6), body.pattern, from_at, until_at, by, note, body.exact, context.alerts.replication.scope
+        secrets.token_hex(6), pattern, from_at, until_at, by, note, body.exact, context.alerts.replication.scope
     )
     stored = [item for item in context.controller.state.alert_controls.silences.values() if item.until_at > now]
     wildcards = sum(item.has_wildcards and not item.ended_at for item in stored)

@@ -1,0 +1,49 @@
+"""The preview of a deployment, for `hw deploy --plan`."""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks.core.releases.deployed_apps import release_of
+from headworks.errors import NotFound
+from headworks.model.changes import SettingChange
+from headworks.model.releases import Release
+from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.system.api.context import ApiContext
+from headworks.system.api.deployment.config import BODY_BYTES_MAX
+from headworks.system.api.deployment.release_plan import release_settings
+from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.request_body import body_of
+
+
+class AppPlan(msgspec.Struct, frozen=True):
+    """The settings that differ from the current `release`, which is empty for a new app."""
+
+    app: str
+    release: str
+    settings: list[SettingChange]
+    schema: str = "hw.app_plan/1"
+
+
+@endpoint("POST", "/v1/apps/{app}/plan", role="deployer", ssh_only=True, body=PlatformSpec)
+async def plan_app(context: ApiContext, http: Http) -> AppPlan:
+    """Compare the settings of an app with those of its current release."""
+    app, spec = http.path_params["app"], await body_of(http, PlatformSpec, BODY_BYTES_MAX)
+    state, cluster = context.controller.state, context.nodes.apps
+    deployments = (cluster.registry.apps.get(app) if cluster else None, state.deployments.get(app))
+    number = next((deployment.current for deployment in deployments if deployment and deployment.current), 0)
+    old = release_of(state, app, number)
+    if number and old is None:
+        raise NotFound(f"cannot find the current release of {app} on this node", hint="use a node that runs the app")
+    running = old.spec.units | old.elsewhere if old else {}
+    units = {name: _as_built(unit, running[name]) if name in running else unit for name, unit in spec.units.items()}
+    settings = await release_settings(context, old, Release(app, "", "", replace(spec, units=units)))
+    return AppPlan(app, old.name if old else "", settings)
+
+
+def _as_built(unit: UnitSpec, running: UnitSpec) -> UnitSpec:
+    """Assume that the results of the build stay the same: the files, and the digest of an image's tag."""
+    if unit.container and running.container and running.container.image.startswith(f"{unit.container.image}@"):
+        unit = replace(unit, container=replace(unit.container, image=running.container.image))
+    return replace(unit, version=running.version, content=running.content)

@@ -1,0 +1,139 @@
+"""The secrets, risks and renames of a plan."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from headworks.cli.plan_output import plan_lines, plan_response
+from headworks.cli.text import Display
+from headworks.config import Plan, plan
+from headworks.config.differences.compare import changed_definition
+from headworks.config.differences.values import values_of
+from headworks.foundation.redact import MARK, Redactor
+from headworks.model.replication import Definition, ReplicaMember
+from headworks.model.specs import Stop
+from support.config import loaded_from
+
+PIPE = Display(0, None, False, False)
+WEB = "services: {web: {command: [sh], %s}}"
+STAGE = "topics: {t: {}}\nstages: {s: {from: t, to: '%s'}}"
+
+
+def planned(directory: Path, template: str, old: str, new: str, redactor: Redactor | None = None) -> Plan:
+    before, after = (loaded_from(directory, f"platform: p\n{template % value}\n").spec for value in (old, new))
+    return plan(before, after, redactor)
+
+
+@pytest.mark.parametrize(
+    "template",
+    [
+        WEB % "env: {API_TOKEN: %s}",
+        WEB % f"env: {{URL: 'postgresql://{'u' * 40}:%s@db/x'}}",
+        WEB % "env: {URL: 'https://%s@git.example/x'}",
+        WEB % "env: {URL: 'https://a.example/x?key=%s'}",
+        WEB % "stop: {command: [sh, --password, %s]}",
+        WEB % "health: {http: 'http://127.0.0.1:1/', headers: {Authorization: Bearer %s}}",
+        WEB % "ready: {exec: [sh, -c, 'PGPASSWORD=%s psql']}",
+        STAGE % "postgresql://u:%s@db/x?table=t",
+        STAGE % "https://a.example/in?token=%s",
+        "alerts: {to: 'https://ntfy.example/%s'}",
+        "alerts: {routes: [{to: 'https://a.example/x'}, {to: 'https://a.example/${secret:a}/%s'}]}",
+        "alerts: {heartbeat: 'https://ping.example/%s'}",
+        "backup: {to: /srv/b, env: {AWS_SECRET_ACCESS_KEY: %s}}",
+        "backup: {to: 'rest:https://u:%s@b.example/'}",
+        "services: {db: {use: postgresql, settings: {app.secret: %s}}}",
+    ],
+)
+def test_a_changed_secret_is_visible_but_its_values_are_not(template: str, tmp_path: Path) -> None:
+    result = planned(tmp_path, template, "zqx-old-value", "zqx-new-value")
+    text = "\n".join(plan_lines(result, PIPE))
+    assert "zqx" not in text + json.dumps(plan_response(result))
+    assert MARK in text and "(changed)" in text
+
+
+def test_known_secrets_are_hidden_under_any_name(tmp_path: Path) -> None:
+    result = planned(tmp_path, WEB % "env: {A: '%s'}", "zqx-value", "${secret:a}", Redactor(["zqx-value"]))
+    assert result.changes[0].why == (f"env.A: {MARK} → ${{secret:a}}",)
+
+
+@pytest.mark.parametrize(
+    ("template", "safe", "risky", "risk"),
+    [
+        ("topics: {t: {retention: %s}}", "forever", "30d", "data"),
+        ("topics: {t: {retention: {time: 1d, %s}}}", "", "size: 1GB", "data"),
+        ("topics: {t: {retention: forever, compact: %s}}", "false", "true", "data"),
+        ("topics: {%s}", "t: {}", "", "data"),
+        (STAGE % "parquet:a/%s", "", "?retention=30d", "data"),
+        (STAGE % "sqlite:a?table=t&retention=%s", "52w", "90d", "data"),
+        ("services: {%s}", "db: {use: postgresql}", "", "data"),
+        ("volumes: {v: {}}\n" + WEB, "env: {V: '${volume:v}'}", "", "data"),
+        ("volumes: {v: {%s}}\n" + WEB % "env: {V: '${volume:v}'}", "", "expire: 9d", "data"),
+        ("backup: {to: /srv/b, keep_for: %s}", "100d", "9d", "data"),
+        (WEB, "", "logs: {keep_for: 1d}", "data"),
+        ("%s", "", "disk_limit: 9GB", "data"),
+        ("%s", "backup: {to: /srv/b}", "", "protection"),
+        ("backup: {to: /srv/b, %s}", "append_only: true", "", "protection"),
+        ("%s", "alerts: {to: 'https://a.example/x'}", "", "protection"),
+        ("%s", "alerts: {heartbeat: 'https://a.example/x'}", "", "protection"),
+        ("alerts: {routes: [{to: 'https://a.example/x', %s}]}", "", "severity: critical", "protection"),
+        ("topics: {t: {}}\n%s", "alerts: {rules: {hot: {topic: t, when: c > 1}}}", "", "protection"),
+        (
+            "engines: {streams: 'kafka://k:9092'}\ntopics: {t: {%s}}",
+            "settings: {min.insync.replicas: 2}",
+            "",
+            "protection",
+        ),
+        ("%s", "shared_topics: []", "", "protection"),
+        ("%s", "", "health: {enabled: false}", "protection"),
+        ("console: {listen: '%s:8000'}", "127.0.0.1", "0.0.0.0", "protection"),
+        ("console: {%s}", "https: ops.example.com", "", "protection"),
+        (WEB, "health: {tcp: 1}", "", "protection"),
+        (WEB, "ready: {tcp: 1}", "", "protection"),
+        (WEB, "data: true", "", "protection"),
+        (WEB, "data: true", "data: {backup: false}", "protection"),
+        (WEB, "limits: {memory: 1GB}", "", "protection"),
+        (WEB % "proxy: {listen: 8443, name: a.example.com, tls: %s}", "true", "false", "protection"),
+        (STAGE % "%s://a.example/in", "https", "http", "protection"),
+    ],
+)
+def test_only_the_dangerous_direction_is_highlighted(
+    template: str, safe: str, risky: str, risk: str, tmp_path: Path
+) -> None:
+    result = planned(tmp_path, template, safe, risky)
+    assert {setting.risk for setting in result.settings} - {None} == {risk}
+    assert plan_lines(result, PIPE)[-1].startswith("! ")
+    assert {setting.risk for setting in planned(tmp_path, template, risky, safe).settings} == {None}
+
+
+def test_a_declared_rename_is_one_step(tmp_path: Path) -> None:
+    result = planned(tmp_path, "topics: {t: {}, u: {}}\nstages: {%s from: t, to: u}}", "a: {", "b: {formerly: a,")
+    assert plan_lines(result, PIPE)[1:3] == ["rename  b     formerly a; keeps its position", ""]
+    assert list(map(str, result.settings)) == ["stages.b.formerly: (none) → a"]
+    assert [change["step"] for change in plan_response(result)["changes"]] == ["create", "remove"]
+
+
+def test_a_value_that_the_table_shortens_is_shown_in_full(tmp_path: Path) -> None:
+    result = planned(tmp_path, WEB % "env: {A: %s}", "a", "b" * 50)
+    assert "SETTINGS" not in plan_lines(result, PIPE)
+    assert f"  services.web.env.A: a → {'b' * 50}" in plan_lines(result, Display(0, 50, False, False))
+
+
+def test_a_future_field_needs_no_code() -> None:
+    class LaterStop(Stop, frozen=True):
+        linger_s: float = 0.0
+
+    assert values_of(LaterStop(linger_s=120))["linger"].shown == "2m"
+
+
+def test_a_replicated_service_shows_its_members_and_settings() -> None:
+    members = tuple(ReplicaMember(number, node, {}) for number, node in enumerate("abc", 1))
+    old = Definition("db", "id", members, members, settings='{"use": "postgresql", "env": {"TOKEN": "zqx-1"}}')
+    new = replace(old, members=members[:2], settings=old.settings.replace("zqx-1", "zqx-2"))
+    assert [(str(change), change.risk) for change in changed_definition(old, new, Redactor(()))] == [
+        (f"services.db.env.TOKEN: {MARK} → {MARK} (changed)", None),
+        ("services.db.nodes: a b c → a b", "protection"),
+    ]
