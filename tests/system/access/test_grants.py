@@ -165,3 +165,18 @@ def test_a_key_with_shell_access_is_refused(here: Site) -> None:
     refused = here.hw("access", "add", "sam", "--role", "viewer", "--key", "shell.pub")
     assert (refused.code, "would bypass the grant" in refused.err) == (7, True)
     assert "sam" not in here.hw("access", "ls", "-o", "name").good().out
+
+
+def test_why_omits_the_output_of_another_app(here: Site) -> None:
+    here.up(
+        "services:\n  web: {command: [sh, -c, 'test -e broken || exec sleep 1000; echo private; exit 1'], restart: never}\n"
+    )
+    deploy(here, "blog", "services:\n  site: {command: [sleep, '1000'], depends_on: [main/web]}\n").good()
+    viewer, client = add_key(here, "vera", "viewer", "--app", "blog"), Client(here.home)
+    here.hw("stop", "blog/site").good()
+    (here.folder / "broken").touch()
+    client.ask("restart", ["main/web"])
+    wait_for(lambda: client.why("main/web")["found"] == "failed", "the failure")
+    client.ask("start", ["blog/site"])
+    wait_for(lambda: "private" in client.why("blog/site")["output"], "the output of the dependency")
+    assert "private" not in json.dumps(call_as(here, viewer, "GET", "/v1/why/site"))

@@ -33,7 +33,7 @@ def test_an_administrator_logs_out_a_responder(console: Console, browser: Browse
         expect(responder.page.get_by_role("button", name="Restart", exact=True)).to_be_disabled()
         expect(responder.page.get_by_role("link", name="Access")).to_have_count(0)
         admin.page.get_by_role("link", name="Access").click()
-        expect(grant := admin.page.get_by_role("region", name="rita")).to_contain_text("responder")
+        expect(grant := admin.page.locator("section", has_text="rita")).to_contain_text("responder")
         admin.check_access()
         grant.get_by_role("button", name="Revoke session").click()
         agree(admin)
