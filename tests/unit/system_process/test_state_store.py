@@ -14,6 +14,7 @@ import pytest
 from starlette.requests import Request as Http
 
 from headworks.core.turn import Turn
+from headworks.model.conditions import ConditionRegistry
 from headworks.model.events import HistoryEvent, RecordsArchived
 from headworks.model.keys import OUTBOX, instance_key, request_key
 from headworks.model.state import Instance, Request, State
@@ -25,6 +26,7 @@ from headworks.streams.log.record_batch import Record
 from headworks.system.api.history import archives
 from headworks.system.api.history.archives import Archives, archive
 from headworks.system.api.supervision.requests import _old
+from headworks.system.changes.recorder import ChangeRecorder
 from headworks.system.journals import history as history_module
 from headworks.system.journals.history import Batch, History, HistoryEntry
 from headworks.system.journals.process_folders import move_segments
@@ -238,6 +240,7 @@ class _Loop:
 
     def __init__(self, history: History) -> None:
         self._history = history
+        self.conditions = ConditionRegistry()
 
     def report(self, event: RecordsArchived) -> None:
         turn = self._history.last_turn + 1
@@ -250,7 +253,8 @@ async def _put_away(history: History, home: Path) -> Archives:
     async def receive() -> dict[str, Any]:
         return {"type": "http.request", "body": b"{}"}
 
-    parts = SimpleNamespace(history=history, home=str(home), controller=_Loop(history))
+    parts = SimpleNamespace(history=history, home=str(home), controller=_Loop(history), startup_configs=[])
+    parts.changes = ChangeRecorder(home, parts.controller)
     http = Http({"type": "http", "method": "POST", "headers": [], "client": None}, receive)
     return await archive(parts, http)  # type: ignore[arg-type]
 

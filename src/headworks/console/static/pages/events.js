@@ -13,7 +13,7 @@ const KINDS = {
   changes: ["Changed", "Requested", "RequestDone", "RequestFailed", "ConfigApplied", "PlatformStarted", "ShutdownBegan", "TriggersPaused", "TriggersResumed", "GroupMoved", "AlertTaken", "UpgradeStarted", "UpgradeDone", "RolledBack"],
 };
 const BAD = new Set(KINDS.problems);
-const SHOWN = { all: "All events", problems: "Problems", changes: "Changes", requests: "Requests", history: "Who changed what" };
+const SHOWN = { all: "All events", problems: "Problems", changes: "Changes", requests: "Requests", history: "Audit" };
 
 const unitLink = (name, words) => (known.names.has(name) ? h("a", { href: linkTo(name) }, marked(short(name), words)) : marked(short(name), words));
 

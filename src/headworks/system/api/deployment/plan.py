@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+from pathlib import Path
+
 import msgspec
 from msgspec.structs import replace
 
 from headworks.core.releases.deployed_apps import release_of
 from headworks.errors import NotFound
+from headworks.host.containers.pins import Pins, read_pins
+from headworks.host.releases.folders import AppFolder
+from headworks.host.releases.shared_sources import pins_file
 from headworks.model.changes import SettingChange
 from headworks.model.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
@@ -37,13 +43,16 @@ async def plan_app(context: ApiContext, http: Http) -> AppPlan:
     if number and old is None:
         raise NotFound(f"cannot find the current release of {app} on this node", hint="use a node that runs the app")
     running = old.spec.units | old.elsewhere if old else {}
-    units = {name: _as_built(unit, running[name]) if name in running else unit for name, unit in spec.units.items()}
+    pins = await asyncio.to_thread(read_pins, pins_file(AppFolder(Path(context.home), app), old.name)) if old else {}
+    units = {
+        name: _as_built(unit, running[name], pins) if name in running else unit for name, unit in spec.units.items()
+    }
     settings = await release_settings(context, old, Release(app, "", "", replace(spec, units=units)))
     return AppPlan(app, old.name if old else "", settings)
 
 
-def _as_built(unit: UnitSpec, running: UnitSpec) -> UnitSpec:
+def _as_built(unit: UnitSpec, running: UnitSpec, pins: Pins) -> UnitSpec:
     """Assume that the results of the build stay the same: the files, and the digest of an image's tag."""
-    if unit.container and running.container and running.container.image.startswith(f"{unit.container.image}@"):
-        unit = replace(unit, container=replace(unit.container, image=running.container.image))
+    if unit.container and unit.container.image in pins:
+        unit = replace(unit, container=replace(unit.container, image=pins[unit.container.image]))
     return replace(unit, version=running.version, content=running.content)
