@@ -133,6 +133,8 @@ def test_a_link_has_the_role_of_its_grant_and_ends_with_its_key(here: Site) -> N
         session = digest_of(Client(here.home).call("POST", "/v1/console/sessions", {"secret": link})["secret"])
         assert identify(here.home, session)[:2] == ("ron", role)
     assert session[:12] in here.hw("access", "ls").good().out
+    login = Client(here.home).events(changes=1, subject=session[:12])["events"][-1]["data"]
+    assert (login["action"], login["by"]) == ("login", "ron (console)")
     here.hw("access", "rm", key[:12]).good()
     with pytest.raises(Denied):
         identify(here.home, session)

@@ -66,7 +66,6 @@ def admitted_endpoints(registry: GrantRegistry, credential: str, uid: int | None
 
     context: Any = SimpleNamespace(nodes=SimpleNamespace(identity=None))
     context.access = GrantPropagation(context, registry)
-    app = application(context)
 
     async def call_all() -> set[str]:
         return {
@@ -79,6 +78,8 @@ def admitted_endpoints(registry: GrantRegistry, credential: str, uid: int | None
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(enforcement, "ApiCall", admit)
+        patch.setattr("headworks.system.api.application.recorded", lambda _, __, route: route)
+        app = application(context)
         return asyncio.run(call_all())
 
 

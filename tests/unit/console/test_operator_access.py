@@ -17,14 +17,18 @@ ORIGIN = "http://localhost"
 
 
 @pytest.mark.parametrize("path", CHANGES)
-def test_a_change_needs_an_operator_and_an_origin(tmp_path: Path, path: str) -> None:
+def test_a_change_needs_a_login_and_an_origin(tmp_path: Path, path: str) -> None:
     assert call(tmp_path, "POST", path, origin=ORIGIN)[0] == 401
     assert call(tmp_path, "POST", path, authorization="")[0] == 401
     assert call(tmp_path, "POST", path, user="alice")[1]["code"] == "bad_origin"
+
+
+@pytest.mark.parametrize("path", ["/redrive", "/preview"])  # the system process checks the roles of API requests
+def test_a_command_needs_an_operator(tmp_path: Path, path: str) -> None:
     assert call(tmp_path, "POST", path, user="alice", origin=ORIGIN)[1]["code"] == "bad_body"
     status, error = call(tmp_path, "POST", path, user="bob", origin=ORIGIN)
     assert (status, error["code"]) == (403, "viewer")
-    assert "bob has read-only access" in error["message"] and "hw console" in error["hint"]
+    assert "bob has read-only access" in error["message"] and "operator" in error["hint"]
 
 
 @pytest.mark.parametrize("topic", [None, 7, "", "a b", "../a"])

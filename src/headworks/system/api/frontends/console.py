@@ -12,7 +12,8 @@ import msgspec
 
 from headworks.errors import Denied, NotFound, Refused, Unavailable
 from headworks.foundation.redact import digest_of
-from headworks.model.grants import AccessGrant, Credential, role_of
+from headworks.model.changes import ChangeRecord
+from headworks.model.grants import SHORT_ID_CHARS, AccessGrant, Credential, role_of
 from headworks.roles import grant_ended
 from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
@@ -161,7 +162,12 @@ async def remove_access(context: ApiContext, http: Http) -> AccessList:
 async def log_in(context: ApiContext, http: Http) -> GivenAccess:
     """Open a console session with a login link or token."""
     body = await body_of(http, Secret, BODY_BYTES_MAX)
-    return _given(context, context.access.registry.log_in(body.secret))
+    given = _given(context, context.access.registry.log_in(body.secret))
+    name, id = given.access.name, digest_of(given.secret)[:SHORT_ID_CHARS]
+    record = ChangeRecord(f"login-{id}", given.access.since_at, f"{name} (console)", "login", "done")
+    record.subjects = [id]
+    await context.changes.add(record)
+    return given
 
 
 @endpoint("GET", "/v1/console/sessions/{digest}", role="admin")
