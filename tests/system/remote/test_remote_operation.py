@@ -174,6 +174,7 @@ def test_deployers_share_one_app(team: Team) -> None:
     assert "limited to the app blog" in bea.run("git", "push", f"{team.destination}:shop", "main").err
     bob.run("git", "clone", "-q", f"{team.destination}:blog", ".").good()
     bea.write("app.yaml", APP % ("blog", "two"))
+    assert "two" in bea.hw("deploy", ".", "--plan").good().out
     bea.hw("deploy", ".").good()
     assert bob.hw("deploy", ".").code == 7
     bob.run("tar", "czf", "../blog-3.tgz", "app.yaml").good()

@@ -168,7 +168,7 @@ def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyB
             prepare_home(cli, loaded)
             move_apps(cli, loaded, runs=options.has_run or early is not None)
             with files_installed(cli, loaded) as installed:
-                start_with(client, installed, _user_name(), early)
+                start_with(client, installed, cli.working_copy.author if cli.working_copy else _user_name(), early)
                 planned = apply(cli, client, installed, again=options.again)
         replicas = submit_replicas(cli, installed)
         for line in with_file_lines(cli, replica_lines(replicas)):

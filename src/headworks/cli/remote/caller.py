@@ -56,7 +56,7 @@ class RemoteCaller:
 
     def fetch_tree(self, kind: str, paths: list[str | None], target: Path) -> dict[str, Any]:
         """Unpack a directory of the client, with the checks of a deployed archive."""
-        from headworks.client.change_origin import REVISION_VARIABLE
+        from headworks.client.change_origin import REVISION_VARIABLE, note_revision
         from headworks.host.releases.sources import NOT_SOURCE, copy_source
 
         archive = self.scratch / "files" / "the working copy"
@@ -67,6 +67,7 @@ class RemoteCaller:
             reply["names"] = list(copy_source(archive, target))
         archive.unlink()
         os.environ[REVISION_VARIABLE] = json.dumps(reply["git"])
+        note_revision(target)
         return reply
 
     def forward_stdin(self) -> None:

@@ -65,9 +65,8 @@ class LocalFiles:
         if kind == "app" and self._command == "deploy" and paths[0]:
             if os.path.isdir(paths[0]):
                 return self._pack(Path(paths[0]), request["excluded"], body)
-            self._directory = Path(paths[0]).parent
             sidecars = [suffix for suffix in SIDECARS[1:] if os.path.isfile(paths[0] + suffix)]
-            return {"sidecars": sidecars, **_origin(self._directory)}
+            return {"sidecars": sidecars, **self._origin(Path(paths[0]))}
         if kind == "file" and self._command in FILE_COMMANDS and request["suffix"] in SIDECARS:
             with open(paths[0] + request["suffix"], "rb") as file:
                 while chunk := file.read(CHUNK_BYTES):
@@ -77,7 +76,6 @@ class LocalFiles:
         raise Refused("cannot serve the server's request", hint="install the same version on both machines")
 
     def _pack(self, directory: Path, excluded: list[str], body: IO[bytes], layers: Collection[str] = ()) -> Reply:
-        self._directory = directory
         ignored = _ignored(directory)
         names = dict.fromkeys(layers)
         size_bytes = 0
@@ -90,7 +88,20 @@ class LocalFiles:
                 archive.add(directory / name, name, recursive=False)
             private = [member.name for member in archive.getmembers() if member.isfile() and not member.mode & 0o044]
         omitted = [name for name in ignored if not _is_excluded(directory / name, excluded)]
-        return {"ignored": omitted[:IGNORED_SHOWN_MAX], "private": private, **_origin(directory)}
+        return {"ignored": omitted[:IGNORED_SHOWN_MAX], "private": private, **self._origin(directory)}
+
+    def _origin(self, source: Path) -> Reply:
+        """An archive or a directory of build output has the history of the working directory."""
+        revision = git_revision(source) if source.is_dir() else None
+        is_built = not source.is_dir() or (revision is None and source.resolve().is_relative_to(Path.cwd()))
+        self._directory = Path.cwd() if is_built else source
+        if is_built and (revision := git_revision(self._directory)):
+            revision["files"] = [name for name in revision["files"] if not Path(name).name.startswith(source.name)]
+            revision["dirty"] = bool(revision["files"])
+        return {
+            "checkout": _checkout_id(self._directory if revision or not source.is_dir() else source),
+            "git": revision,
+        }
 
 
 def _file_error(error: OSError) -> Error:
@@ -146,7 +157,7 @@ def _walk(directory: Path, excluded: list[str], ignored: set[str]) -> Iterator[s
                 pending.append(path)
 
 
-def _origin(directory: Path) -> Reply:
+def _checkout_id(directory: Path) -> str:
     """The checkout's ID has a random part, because CI machines share their names and paths."""
     seed = os.urandom(16)
     path = Path(client_path("id"))
@@ -156,7 +167,7 @@ def _origin(directory: Path) -> Reply:
             path.write_bytes(seed)
         seed = path.read_bytes()
     identity = repr((seed, directory.resolve(), directory.stat().st_ino))
-    return {"checkout": hashlib.sha256(identity.encode()).hexdigest()[:32], "git": git_revision(directory)}
+    return hashlib.sha256(identity.encode()).hexdigest()[:32]
 
 
 def _history(directory: Path, commit: str, blobs: list[str]) -> Reply:

@@ -13,6 +13,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.remote import origins
 from headworks.cli.remote.caller import RemoteCaller
 from headworks.cli.remote.origins import UploadOrigin, version_of
+from headworks.client.changes import record_change
 from headworks.client.grant import as_platform
 from headworks.client.responses import ReleaseShape
 from headworks.config.deployed_app import app_name
@@ -42,7 +43,12 @@ def received_app(cli: CliContext, caller: RemoteCaller, values: dict[str, Any]) 
             cli.message(f"not sending files that Git ignores, such as {', '.join(upload['ignored'])}", "dim")
     app = values["app"] or app_name(tree, shown)
     if caller.app and app != caller.app:
-        raise outside_app(f"deploy {app}", caller.app)
+        refusal = outside_app(f"deploy {app}", caller.app)
+        record_change(client.home, "deploy", [app], outcome="refused", error=refusal.message)
+        raise refusal
+    if values.get("only_plan"):
+        yield
+        return
     versions = {name: version_of(tree / name) for name in upload["names"] if name.isprintable()}
     releases_of(client, app)  # fails unless the platform is running
     with origins.changing(client.home, app, app):

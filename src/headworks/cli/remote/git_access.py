@@ -11,6 +11,7 @@ from pathlib import Path
 
 from headworks.cli.remote.protocol import in_thread
 from headworks.client import grant
+from headworks.client.changes import record_change
 from headworks.errors import Denied, NotFound
 from headworks.exit_codes import Exit
 from headworks.host.forced_command import CREDENTIAL_VARIABLE
@@ -38,7 +39,11 @@ def git_command(home: Path, role: str, own_app: str, requested: str) -> list[str
 
 def serve_git(home: Path, credential: str, identity: grant.GrantHolder, requested: str) -> int:
     """Run Git until it exits or the grant ends."""
-    command = git_command(home, identity.role, identity.app, requested)
+    try:
+        command = git_command(home, identity.role, identity.app, requested)
+    except Denied as error:
+        record_change(home, "ssh", outcome="refused", error=error.message, by=identity.name)
+        raise
     process = subprocess.Popen(command, env={**os.environ, CREDENTIAL_VARIABLE: credential}, start_new_session=True)
 
     def end_with_grant() -> None:

@@ -156,10 +156,13 @@ def _prepared(
         receive_config(cli, caller, name, values)
     else:
         for parameter in filter(_is_path, command.params):
-            if name != "test" and (value := values.get(key := parameter.name or "")):
+            value = values.get(key := parameter.name or "")
+            if value and name != "test":
                 fetch = partial(_fetched, caller, parameter)
                 values[key] = tuple(map(fetch, value)) if isinstance(value, tuple) else fetch(value)
-    return as_platform() if name in policy.PRIVILEGED_READERS else nullcontext()
+    changes_version = name == "self-update" or (name == "rollback" and values["app"] == "headworks")
+    # An older system process rejects the requests of a grant.
+    return as_platform() if changes_version or name in policy.PRIVILEGED_READERS else nullcontext()
 
 
 def _fetched(caller: RemoteCaller, parameter: click.Parameter, path: str) -> Any:

@@ -42,7 +42,7 @@ RULES = {
     **_rules("secret pull, secret renew, secret rotate", "admin"),
     **_rules("app rebuild, app rm, app set, app start, app stop, plugin add, plugin ls, plugin rm", "admin"),
     **_rules("service clone, service exec, service export, service import, service recover", "admin"),
-    **_rules("service replace, service rm, service upgrade, volume apply, volume rm", "admin"),
+    **_rules("service replace, service rm, service upgrade", "admin"),
     **_rules("topic ack, topic describe, topic empty, topic forget, topic limits, topic migrate", "admin"),
     **_rules("topic produce, topic redrive, topic repair, topic replicas, topic reset, topic rm", "admin"),
     **_rules("stage ack, stage recompute, stage replay, stage try, values set, values watch", "admin"),

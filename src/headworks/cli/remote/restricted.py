@@ -9,7 +9,6 @@ from __future__ import annotations
 import io
 import sys
 from collections.abc import Callable, Iterable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +16,7 @@ from headworks.cli.context import CliContext, View
 from headworks.cli.remote.protocol import write_fully
 from headworks.client import Shape
 from headworks.client.store_file import stored_units
-from headworks.config.known_secrets import KnownSecrets
+from headworks.config.known_secrets import KnownSecrets, load_redactor
 from headworks.errors import Unavailable
 from headworks.foundation.redact import Redactor, mask_variables
 
@@ -29,7 +28,7 @@ class RestrictedContext(CliContext):
         super().__init__()
         self.is_restricted = True
         self._app = app
-        self._secrets = KnownSecrets(home, partial(stored_units, home))
+        self._secrets = KnownSecrets(home, tuple)  # the stored secrets, and all that a run has received
 
     def redactor(self) -> Redactor:
         """The current secrets."""
@@ -47,7 +46,8 @@ class RestrictedContext(CliContext):
         if self._app and "stale" in response:
             raise Unavailable("cannot reach the platform: the system process is unavailable", hint="try again")
         has_spec = response.get("schema") == "hw.unit/1"
-        cleaned = self.redactor().cleaned(response, settings=has_spec)
+        redactor = load_redactor(self.home, stored_units(self.home)) if has_spec else self.redactor()
+        cleaned = redactor.cleaned(response, settings=has_spec)
         for wave in cleaned.get("waves") or ():  # the secrets of other releases are unknown
             for change in wave["changes"]:
                 change["why"] = list(dict.fromkeys(text.partition(": ")[0] for text in change["why"]))

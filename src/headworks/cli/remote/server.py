@@ -11,6 +11,7 @@ import shutil
 import signal
 import sys
 import tempfile
+import time
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -54,11 +55,12 @@ def _serve(home: Path | None, credential: str, identity: grant.GrantHolder | Non
     protocol.write_fully(1, b"\n%s%d\n" % (protocol.GREETING, protocol.VERSION))
     link = protocol.FrameLink(os.fdopen(0, "rb", closefd=False), 1)
     messages = link.messages()
+    greeted_at = time.monotonic()
     hello = next(messages, {})
     if hello.get("version") != protocol.VERSION or not all(isinstance(hello.get(k), t) for k, t in _HELLO.items()):
         raise Refused("cannot parse the client's request", hint="install the same version on both machines")
-    if home is not None:
-        identity = grant.identify(home, credential)  # the client may have delayed its request
+    if home is not None and time.monotonic() - greeted_at > grant.POLL_S:  # the grant may have ended meanwhile
+        identity = grant.identify(home, credential)
     scratch = Path(tempfile.mkdtemp(prefix="hw-")).resolve()
     relay = CommandRelay(link, hello, scratch)
     if (pid := os.fork()) == 0:

@@ -78,6 +78,7 @@ class UploadedConfig:
     def __init__(self, cli: CliContext, caller: RemoteCaller, tree: Path, upload: dict[str, Any]) -> None:
         self._cli = cli
         self._caller = caller
+        self.author = caller.name
         self._upload = upload
         self._home = cli.home.absolute()
         self._applied = applied_from(self._home)
@@ -200,7 +201,7 @@ class UploadedConfig:
         origins.write_origin(self._home, MAIN, str(self._root), origin)
         if self.steps:
             action = "overwrite files" if self._cli.overwrite else "update files"
-            record_change(self._home, action, list(self.steps)[:RECORDED_NAMES_MAX])
+            record_change(self._home, action, list(self.steps)[:RECORDED_NAMES_MAX], git=self._upload["git"])
 
 
 @contextmanager
