@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, Protocol
 
 import click
 
@@ -29,13 +29,29 @@ from headworks.host.accounts import become, closed_code, user_of
 from headworks.names import EVERY
 
 if TYPE_CHECKING:
-    from headworks.cli.remote.working_copy import UploadedConfig
+    from contextlib import AbstractContextManager
+
+    from headworks.config import Loaded, Plan
     from headworks.foundation.redact import Redactor
 
 # Responses that `-o jsonl` prints as a single line, even if they contain lists.
 SINGLE_OBJECT_SCHEMAS = ("hw.request/1", "hw.error/1", "hw.validate/1", "hw.status/1", "hw.version/1")
 REASONS_MAX, NAMES_SHOWN_MAX = 3, 10  # limits for reporting unreachable nodes
 View = Callable[[Shape, Display], Iterable[str]]
+
+
+class SentConfig(Protocol):
+    """A configuration from another machine; see `remote/working_copy.py`."""
+
+    author: str
+    steps: dict[str, str]
+    typed: tuple[str | None, tuple[str, ...]]
+
+    def load(self) -> Loaded: ...
+
+    def with_token(self, planned: Plan) -> Plan: ...
+
+    def installed(self) -> AbstractContextManager[Loaded]: ...
 
 
 class CliContext:
@@ -54,7 +70,7 @@ class CliContext:
         self.move = False  # whether this directory may take over another directory's platform
         self.overwrite = False  # whether a remote change may discard one that its checkout lacks
         self.is_restricted = False  # a remote caller other than an administrator, who must not bypass the API
-        self.working_copy: UploadedConfig | None = None  # the configuration that a remote caller has sent
+        self.working_copy: SentConfig | None = None  # the configuration that a remote caller has sent
 
     def redactor(self) -> Redactor | None:
         """The secrets to hide from a restricted caller."""
