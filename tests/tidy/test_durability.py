@@ -40,8 +40,11 @@ UNSYNCED = {
         "operations/self_update/cluster.py:*", "nodes/openssh.py:start_*", "operations/releases/fetching.py:_download",
         "operations/hosted_store/dump.py:_read_local_copy", "operations/services/replicated.py:_load",
         "operations/query/tables.py:_archive", "operations/query/conversion.py:_add", "stage/recompute/spool.py:flush",
+        "cli/remote/caller.py:*", "cli/remote/staging.py:*", "cli/remote/working_copy.py:_build_stage",
+        "cli/remote/file_swap.py:_swap",
     ),
     "locks, sockets and requests to a running process": (
+        "cli/remote/origins.py:changing",
         "cli/topics/manage.py:repair_topic", "host/boot_process.py:__init__", "host/launcher.py:locked",
         "operations/releases/git_hooks.py:_push_lock", "foundation/sockets.py:listen",
         "stage/archives/parquet.py:open", "stage/archives/rewrite.py:exclusive",

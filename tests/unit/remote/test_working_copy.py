@@ -93,13 +93,14 @@ class Plant:
 
 
 @pytest.fixture
-def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Plant]:
-    monkeypatch.chdir(tmp_path)
+def plant(monkeypatch: pytest.MonkeyPatch) -> Iterator[Plant]:
+    root = Path(tempfile.mkdtemp())
+    root.chmod(0o755)  # under root, recipes run as another user
+    monkeypatch.chdir(root)
     for name in ("HOME", "PWD", "HEADWORKS_HOME", "HEADWORKS_REVISION"):
-        monkeypatch.setenv(name, str(tmp_path))
-    yield Plant(tmp_path)
-    for scratch in tmp_path.glob("tmp*"):
-        shutil.rmtree(scratch)
+        monkeypatch.setenv(name, str(root))
+    yield Plant(root)
+    shutil.rmtree(root)
 
 
 def test_the_staged_specification_equals_the_installed_one(plant: Plant) -> None:

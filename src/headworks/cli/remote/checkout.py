@@ -21,6 +21,7 @@ from headworks.client.change_origin import git_revision
 from headworks.client.find_home import file_above
 from headworks.config.reading.locate import file_of
 from headworks.errors import Error, NotFound, Refused
+from headworks.foundation.files import replace
 from headworks.host.releases.ignored_files import ignored_paths, is_in_work_tree
 
 CONFIG_COMMANDS = ("plan", "apply", "up", "validate")
@@ -164,7 +165,7 @@ def _checkout_id(directory: Path) -> str:
     with suppress(OSError):
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         if not path.exists():
-            path.write_bytes(seed)
+            replace(path, seed, durable=True, shared=True)
         seed = path.read_bytes()
     identity = repr((seed, directory.resolve(), directory.stat().st_ino))
     return hashlib.sha256(identity.encode()).hexdigest()[:32]
