@@ -73,7 +73,7 @@ def command_name(context: click.Context) -> str:
     """The current name of a command, such as `topic rm`."""
     from headworks import deprecations
 
-    words = []
+    words: list[str] = []
     while context.parent is not None:
         words.insert(0, str(context.command.name))
         context = context.parent

@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Any, NamedTuple
 
+from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
 from headworks.model.changes import Risk
 from headworks.model.specs import UnitSpec
@@ -81,7 +82,7 @@ def _retentions(targets: Any) -> dict[str, float]:
     retentions = {}
     for address in targets or ():
         if match := _RETENTION.search(address):
-            target = address.partition("?")[0].rpartition("@")[2] + "".join(re.findall(r"\btable=[^&]*", address))
+            target = strip_credentials(address) + "".join(re.findall(r"\btable=[^&]*", address))
             retentions[target] = 0.0
             with suppress(ValueError):  # a variable that is expanded later
                 retentions[target] = duration(match[1])

@@ -115,7 +115,7 @@ def defaults_of(struct: type[Struct]) -> dict[str, Any]:
 def _struct_values(prefix: str, spec: Any, fields: Collection[str] | None = None) -> Iterator[tuple[str, Value]]:
     struct = type(spec).__name__
     prefix = join_key(prefix, _SECTIONS.get(struct, ""))
-    for field, default in defaults_of(type(spec)).items():
+    for field, default in defaults_of(spec.__class__).items():
         if field in _DERIVED.get(struct, ()) or (fields is not None and field not in fields):
             continue
         key = _KEYS.get(struct, {}).get(field, field.removesuffix("_s").removesuffix("_bytes"))

@@ -11,6 +11,7 @@ import msgspec
 from starlette.responses import Response
 
 from headworks.errors import Error, NotFound
+from headworks.foundation.durations import backoff_s
 from headworks.model.changes import ChangeRecord
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Endpoint, Http, endpoints
@@ -18,21 +19,23 @@ from headworks.system.api.forwarding import all_nodes
 from headworks.system.api.history.recording import attribute, origin_in, record_plan
 
 DELAY_S_MIN, DELAY_S_MAX = 1.0, 300.0
+RETRY_S_MAX = 5.0
 
 
 async def follow_changes(context: ApiContext) -> None:
     """Run until cancelled. It sleeps unless a request is open or the journal is unwritable."""
-    changes, delay_s = context.changes, DELAY_S_MIN
+    changes, attempts = context.changes, 1
     while True:
         grew = changes.grew
         await catch_up(context, other_nodes=True)
+        delay_s = backoff_s(attempts, DELAY_S_MIN, RETRY_S_MAX if changes.has_unwritten else DELAY_S_MAX)
         try:
             async with asyncio.timeout(delay_s if changes.accepted or changes.has_unwritten else None):
                 await grew.wait()
-            delay_s = DELAY_S_MIN
+            attempts = 1
             await asyncio.sleep(DELAY_S_MIN)
         except TimeoutError:
-            delay_s = min(2 * delay_s, DELAY_S_MIN * 10 if changes.has_unwritten else DELAY_S_MAX)
+            attempts += 1
 
 
 async def catch_up(context: ApiContext, *, other_nodes: bool = False) -> None:
