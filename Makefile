@@ -1,7 +1,7 @@
 # For developers: see CONTRIBUTING.md.
 python := .venv/bin/python
 
-.PHONY: help environment check test fix bench sim endurance nightly coverage mutate release-check docs lock jmx clean
+.PHONY: help environment check test fix bench sim endurance nightly coverage mutate dist release-check docs lock jmx clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
@@ -49,7 +49,10 @@ mutate:  ## run mutation tests on a copy of FILES, with the nearest unit tests o
 	@scripts/environment modbus test mutate
 	@$(python) scripts/mutate.py $(FILES) $(if $(TESTS),--tests $(TESTS)) $(if $(ONLY),--only $(ONLY)) $(if $(WORKERS),--workers $(WORKERS))
 
-release-check: environment  ## run the checks for a release, or only PARTS: wheel git suite endurance vm nightly
+dist: environment  ## build the bundle and the Debian package in dist/, for this machine or ARCH="x86_64 aarch64"
+	@PYTHONPATH=scripts $(python) -m artifacts $(if $(ARCH),--arch $(ARCH))
+
+release-check: environment  ## run the checks for a release, or only PARTS: wheel git artifacts suite endurance vm nightly
 	@$(python) scripts/release_check.py $(if $(SMALL),--small) $(PARTS)
 
 docs: environment  ## build the manual as a searchable site and check its links

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Sets up this machine as a Headworks node. Requires Debian 12, Ubuntu 24.04 or newer.
+# Sets up this machine as a Headworks node. Requires systemd and, without a bundle, Debian 12, Ubuntu 24.04 or newer.
 #
 #     sudo ./boot.sh [DIRECTORY]    set up the first node with DIRECTORY/platform.yaml (default: /etc/headworks)
 #     sudo ./boot.sh --join TOKEN   join a cluster with the token from the first node; `-` reads it from stdin
@@ -10,10 +10,13 @@
 #     --ssh             also install sshd and git; if sshd is installed, port 443 also accepts SSH
 #     --containers      also install podman, for units with `image:`
 #     --extras LIST     also install these extras, such as modbus,mqtt,s3
+#     --bundle FILE     install this bundle, with its Python and all extras (default: headworks*.run next to the script)
+#     --standalone      do not install nginx, open port 443 or print a join token
+#     --update-only     only install Headworks and switch the platform to it; a stopped service stays stopped
 #     --node NAME, --label NAME=VALUE and other options of `hw node invite` and `hw node join` must come last
 #
-# The script is idempotent and can be rerun after an interruption. It installs Headworks from the `wheels` directory
-# next to it, or else from the clone that contains it. For offline installation, put system packages in `debs`.
+# The script is idempotent and can be rerun after an interruption. Without a bundle, it installs the `wheels` directory
+# next to it, or else the clone that contains it. For offline installation, put system packages in `debs`.
 # Missing or incompatible packages are downloaded with apt and pip. Each node keeps these files in /opt/headworks,
 # so that it can provision further nodes. Downloads use the versions in constraints.txt, unless HEADWORKS_UNLOCKED=1.
 set -eu
@@ -27,13 +30,13 @@ mask_marker=$prefix/masked  # records that this script masked nginx, in case it 
 home=/var/lib/headworks     # the platform's data
 lock=$scratch/constraints.txt
 user=headworks
-packages="python3 python3-venv nginx libnginx-mod-stream"
+environment=$prefix/env
 default_extras="avro,kafka,patroni,postgresql,redis,zookeeper"  # the clients of all engines
 
 print_lines() { printf '%s\n' "$@"; }
 die() { printf 'boot.sh: %s\n' "$*" >&2; exit 1; }
 indented() { print_lines "$@" | sed 's/^ */    /'; }
-hw() { "$prefix/env/bin/hw" --home "$home" "$@"; }
+hw() { "$environment/bin/hw" --home "$home" "$@"; }
 
 missing_packages() {
     for package in $packages; do
@@ -42,6 +45,7 @@ missing_packages() {
 }
 
 check_python() {
+    [ -z "$bundle" ] || return 0
     python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
         die "cannot use $(python3 -V): Headworks requires Python 3.11 or newer, as in Debian 12 and Ubuntu 24.04"
 }
@@ -320,6 +324,13 @@ checksum() {
     { uname -m && python3 -V | cut -d. -f-2 && source_files | LC_ALL=C sort | tr '\n' '\0' | xargs -0r cat; } | cksum
 }
 
+# Lets Headworks install missing extras.
+mark_as_owned() {
+    set -- "$prefix"/env/lib/*/site-packages/headworks/constraints.txt
+    [ ! -e "$1" ] || [ -s "$prefix/env/headworks-environment.json" ] ||
+        printf '{"wheels": null, "constraints": "%s"}\n' "$1" > "$prefix/env/headworks-environment.json"
+}
+
 install_headworks() {
     if [ "$(cat "$prefix/installed" 2>/dev/null)" != "$(checksum)" ]; then
         print_lines "installing Headworks into $prefix ..."
@@ -341,6 +352,7 @@ install_headworks() {
         checksum > "$prefix/installed"
         ! systemctl is-active --quiet headworks || hw debug system restart >/dev/null  # units keep running
     fi
+    mark_as_owned
     [ -e /usr/local/bin/hw ] || ln -sf "$prefix/env/bin/hw" /usr/local/bin/hw
     print_lines "program: $("$prefix/env/bin/hw" --version) in $prefix"
     report_clients
@@ -362,6 +374,61 @@ $(indented "$(tail -n 4 "$scratch/log")")
     pip install --no-index --find-links "$wheels" "headworks[$requested_extras]"
     mv "$wheels"/*.whl "$prefix/wheels"
     print_lines "extras: $requested_extras"
+}
+
+find_bundle() {
+    if [ -z "$bundle" ]; then
+        set -- "$source_dir"/headworks*.run
+        [ $# = 1 ] || die "$source_dir has several bundles; choose one with --bundle FILE"
+        [ ! -e "$1" ] || bundle=$1
+    fi
+    if [ -z "$bundle" ]; then
+        [ ! -e "$prefix/current" ] || die "this machine was set up from a bundle; pass one with --bundle FILE"
+        return
+    fi
+    [ -f "$bundle" ] && head -c 40 "$bundle" | grep -q '^# Headworks bundle ' ||
+        die "cannot install $bundle: not a Headworks bundle"
+    bundle=$(readlink -f -- "$bundle")
+    sh "$bundle" --check
+    source_dir=$(dirname -- "$bundle")
+    environment=$prefix/current
+}
+
+# A bundle needs system packages only for a cluster and for options, so a single server can do without them.
+install_bundle_packages() {
+    [ -n "$packages" ] || return 0
+    if ! command -v apt-get >/dev/null; then
+        [ -z "$option_packages" ] || print_lines "warning: without apt, install these packages yourself:$option_packages"
+    elif [ -n "$token$backup$option_packages" ]; then
+        install_packages
+    elif ! (install_packages) 2>/dev/null; then
+        standalone=1
+    fi
+    case $packages in nginx*) ;; *) return ;; esac
+    if [ -n "$standalone" ] || ! command -v nginx >/dev/null; then
+        [ -z "$token" ] || die "cannot join: install nginx and its stream module first"
+        print_lines "warning: nginx is unavailable, so other nodes cannot join this server" \
+            "  to change that, install nginx and its stream module, then run: sudo $prefix/boot.sh"
+        standalone=1
+    fi
+}
+
+# An existing platform switches as with `hw self-update`: units keep running, and a failed version is rolled back.
+install_bundle() {
+    set --
+    if [ -e "$home/modules/headworks/versions.json" ] || [ -n "$update_only" ] || systemctl is-active --quiet headworks; then
+        set -- --switch "$home"
+    fi
+    sh "$bundle" --prefix "$prefix" --extras all "$@"
+    if [ "$bundle" != "$prefix/headworks.run" ]; then  # for further nodes
+        case $bundle in
+        /usr/lib/headworks/*) ln -s "$bundle" "$scratch/headworks.run" ;;  # the Debian package keeps it
+        *) install -m 644 "$bundle" "$scratch/headworks.run" ;;
+        esac
+        install -m 755 "$0" "$scratch/boot.sh"
+        mv "$scratch/headworks.run" "$scratch/boot.sh" "$prefix"
+        keep_debs
+    fi
 }
 
 start_service() {
@@ -394,7 +461,7 @@ restore_platform() {
     fi
     status=0
     hw restore "$backup" --no-start ${replace:+"$replace"} ${from:+--from "$from"} ${at:+--at "$at"} || status=$?
-    [ "$status" != 3 ] || die "check the data listed above, then run sudo $0 to start the platform"
+    [ "$status" != 3 ] || die "check the data listed above, then run sudo $prefix/boot.sh to start the platform"
     [ "$status" = 0 ] || exit "$status"
 }
 
@@ -433,6 +500,7 @@ invite() {
 
 main() {
     token='' address='' platform_dir='' ssh='' requested_extras='' backup='' from='' at='' replace=''
+    bundle='' standalone='' update_only='' option_packages=''
     while [ $# -gt 0 ]; do
         case $1 in
         --join) token=${2:?TOKEN is missing} && shift 2 ;;
@@ -442,8 +510,11 @@ main() {
         --replace) replace=--replace && shift ;;
         --address) address=${2:?HOST is missing} && shift 2 ;;
         --extras) requested_extras=${2:?LIST is missing} && shift 2 ;;
-        --ssh) packages="$packages openssh-server git" ssh=--ssh && shift ;;
-        --containers) packages="$packages podman skopeo crun uidmap catatonit slirp4netns iproute2 ca-certificates" && shift ;;
+        --bundle) bundle=${2:?FILE is missing} && shift 2 ;;
+        --standalone) standalone=1 && shift ;;
+        --update-only) standalone=1 update_only=1 && shift ;;
+        --ssh) option_packages="$option_packages openssh-server git" ssh=--ssh && shift ;;
+        --containers) option_packages="$option_packages podman skopeo crun uidmap catatonit slirp4netns iproute2 ca-certificates" && shift ;;
         -h | --help) sed -n '2,/^set/s/^# \{0,1\}//p' "$0" && exit ;;
         -*) break ;;
         *) platform_dir=$(readlink -f -- "$1") && shift ;;
@@ -459,18 +530,29 @@ main() {
     else
         [ -z "$from$at$replace" ] || die "--from, --at and --replace require --restore"
     fi
-    [ "$(id -u)" = 0 ] || die "root privileges are required; run sudo $0"
-    for path in /usr/bin/apt-get /run/systemd/system; do
-        [ -e "$path" ] || die "cannot set up this machine: apt and systemd are required, but $path is missing"
-    done
+    [ -z "$standalone" ] || [ -z "$token$ssh$*" ] || die "cannot use --join, --ssh or node options on a standalone server"
+    [ "$(id -u)" = 0 ] || die "root privileges are required; run sudo ${bundle:-$0}${bundle:+ --server}"
+    [ -e /run/systemd/system ] || die "cannot set up this machine: systemd is not running"
+    find_bundle
+    [ -n "$bundle" ] || [ -e /usr/bin/apt-get ] || die "cannot set up this machine without apt; use --bundle FILE"
+    packages=$option_packages
+    [ -n "$standalone" ] || packages="nginx libnginx-mod-stream$packages"
     rm -rf "$scratch"
     mkdir -p "$scratch"
     trap 'rm -rf "$scratch"; rmdir "$prefix" 2>/dev/null || :' EXIT
 
-    install_packages
-    create_user
-    install_headworks
-    [ -z "$requested_extras" ] || install_extras
+    if [ -n "$bundle" ]; then
+        install_bundle_packages
+        create_user
+        install_bundle
+    else
+        packages="python3 python3-venv $packages"
+        install_packages
+        create_user
+        install_headworks
+        [ -z "$requested_extras" ] || install_extras
+    fi
+    [ -z "$update_only" ] || exit 0
     [ -z "$backup" ] || restore_platform
     start_service
     set -- --listen 127.0.0.1:7443 --address "$address:443" "$@"
@@ -478,13 +560,14 @@ main() {
         join "$@"
     else
         start_platform
-        invite "$@"
+        [ -n "$standalone" ] || invite "$@"
     fi
     status=0
-    hw install-nginx ${ssh:+"$ssh"} || status=$?  # 3: another web server has the port; instructions were printed
+    # 3: another web server has the port; instructions were printed
+    [ -n "$standalone" ] || hw install-nginx ${ssh:+"$ssh"} || status=$?
     sync -f "$prefix" "$home" /etc /usr /usr/local/bin /var/lib
     [ -z "${join_command:-}" ] ||
-        print_lines "" "To add a node, copy $prefix/boot.sh and the directories next to it, then run within an hour:" \
+        print_lines "" "To add a node, copy $prefix/boot.sh and the setup files next to it, then run within an hour:" \
             "" "    $join_command"
     exit "$status"
 }

@@ -27,7 +27,7 @@ jobs:
         # The part `suite` is `./test --all`.
         part: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["suite"]'
-          || '["wheel", "git", "suite", "endurance", "vm", "nightly"]') }}
+          || '["wheel", "git", "artifacts", "suite", "endurance", "vm", "nightly"]') }}
     container:
       image: debian:12
       # Tests mount file systems and start systemd in namespaces. `--init` reaps the processes that they orphan.
@@ -45,6 +45,11 @@ jobs:
         with:
           fetch-depth: 0  # upgrade tests install released commits
           persist-credentials: false
+      - name: Install the tools that test the artifacts
+        if: matrix.part == 'artifacts'
+        run: |
+          awk '/^[a-z]/ { sub(/[| ].*/, ""); print }' tests/debian-packages.txt |
+            xargs apt-get install -y --no-install-recommends binutils mmdebstrap
       - name: Run the check
         env:
           PARTS: ${{ matrix.part }}

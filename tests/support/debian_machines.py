@@ -114,9 +114,16 @@ def debian_machines(folder: Path, *, behind_router: bool = False) -> Iterator[tu
 @contextmanager
 def debian_machine(folder: Path) -> Iterator[Machine]:
     """One machine without a cable, on which `hw` is that of the tests."""
-    with systemd(folder) as inside:
+    with plain_machine(folder) as machine:
+        yield with_hw(machine)
+
+
+@contextmanager
+def plain_machine(folder: Path, base: Path | str = "/") -> Iterator[Machine]:
+    """One machine without a network or Headworks, with the files of the root file system `base`."""
+    with systemd(folder, base) as inside:
         pid = next(word.partition("=")[2] for word in inside if word.startswith("--target="))
-        yield with_hw(Machine("node1", "127.0.0.1", inside, Path(f"/proc/{pid}/root")))
+        yield Machine("node1", "127.0.0.1", inside, Path(f"/proc/{pid}/root"))
 
 
 def with_hw(machine: Machine) -> Machine:

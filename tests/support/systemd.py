@@ -36,7 +36,7 @@ exec unshare --mount --pid --fork --cgroup --ipc --uts --kill-child --mount-proc
     if [ "$1" ]; then
         mount -t tmpfs -o mode=755 tmpfs "$1"
         mkdir "$1/changes" "$1/work" "$1/disk"
-        mount -t overlay -o "lowerdir=/,upperdir=$1/changes,workdir=$1/work" overlay "$1/disk"
+        mount -t overlay -o "lowerdir=$2,upperdir=$1/changes,workdir=$1/work" overlay "$1/disk"
         for folder in dev proc sys; do mount --rbind /$folder "$1/disk/$folder"; done
         cd "$1/disk"
         pivot_root . mnt
@@ -63,16 +63,16 @@ exec unshare --mount --pid --fork --cgroup --ipc --uts --kill-child --mount-proc
         printf "[Unit]\\nDefaultDependencies=no\\n" > /lib/systemd/system/$name.target
     done
     exec env container=test {BINARY} --system --unit=basic.target
-' sh "$2"
+' sh "$2" "$4"
 """
 
 
 @contextmanager
-def systemd(disk: Path | str = "") -> Iterator[list[str]]:
+def systemd(disk: Path | str = "", base: Path | str = "/") -> Iterator[list[str]]:
     """What to put before a command to have it run there. Skips the test where there can be no such machine.
 
     With an empty folder as its `disk` it has a network of its own, too, and changes nothing of this machine. It then
-    starts without nginx, sshd and needrestart, even if the host has them.
+    starts without nginx, sshd and needrestart, even if the host has them. `base` has the initial files of that disk.
     """
     mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
     places = [Path(mount[1]) for mount in mounts if mount[2] == "cgroup2"]
@@ -80,7 +80,7 @@ def systemd(disk: Path | str = "") -> Iterator[list[str]]:
         pytest.skip("systemd cannot be run here: it needs root, its package and cgroups of version 2")
     group = Path(tempfile.mkdtemp(prefix="hw-test-", dir=places[0]))
     group.chmod(0o755)  # as /sys/fs/cgroup is: the systemd of a user looks there, too
-    words = ["sh", "-c", MACHINE, "sh", str(group), str(disk), "--net" if disk else "--"]
+    words = ["sh", "-c", MACHINE, "sh", str(group), str(disk), "--net" if disk else "--", str(base)]
     machine = subprocess.Popen(words, stdin=subprocess.DEVNULL)
     try:
         first = wait_for(lambda: machine.poll() is not None or _child(machine.pid), "the first process of the machine")

@@ -33,6 +33,7 @@ def test_types() -> None:
 
 def test_shell_scripts() -> None:
     scripts = [ROOT / name for name in ("boot.sh", "hw", "test", "scripts/environment", "scripts/lock", ".ci/run")]
+    scripts += [ROOT / "scripts/artifacts" / name for name in ("header.sh", "debian/postinst", "debian/prerm")]
     program = unpacked("shellcheck") / "usr/bin/shellcheck"
     done = subprocess.run([program, "--severity=warning", *scripts], capture_output=True, text=True, check=False)
     must_pass(done)

@@ -66,12 +66,12 @@ def main(file: str, *options: str) -> int:
     manifest = verified(fetch(invitation), invitation["manifest_sha256"], "the setup directory")
     with tempfile.TemporaryDirectory() as directory:
         for name, size, sha256 in json.loads(manifest):
-            data = b""
+            data = bytearray()
             while len(data) < size and (chunk := fetch(invitation, name, len(data))):
                 data += chunk
             path = Path(directory, name)
             path.parent.mkdir(exist_ok=True)
-            path.write_bytes(verified(data, sha256, name))
+            path.write_bytes(verified(bytes(data), sha256, name))
         Path(directory, "boot.sh").chmod(0o755)
         command = ["sh", f"{directory}/boot.sh", "--join", "-", *options]
         return subprocess.run(command, input=f"{invitation['join_token']}\n", text=True, check=False).returncode

@@ -136,9 +136,9 @@ def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, edge: bool,
 @click.option(
     "--setup",
     type=click.Path(path_type=Path),
-    metavar="DIRECTORY",
-    help="Provision a bare server with the boot.sh, wheels and debs in this directory (default: the files that "
-    "provisioned this machine, if any).",
+    metavar="PATH",
+    help="Provision a bare server with this bundle, or with the boot.sh, wheels and debs in this directory (default: "
+    "the files that provisioned this machine, if any).",
 )
 @output_options
 @click.pass_obj
@@ -149,7 +149,7 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
     machine is set up the same way, using sudo; otherwise Headworks must already be installed there. The join token
     never appears on a command line. The options apply to the new node.
     """
-    from headworks.nodes.setup_files import own_setup, setup_files
+    from headworks.nodes.setup_files import files_to_send, own_setup
     from headworks.operations.machine.new_machine import NewMachine
 
     if given["hw"] and given["setup"]:
@@ -171,7 +171,7 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
 
     machine, code = NewMachine(given["ssh"], host, invite), 0
     if directory := given["setup"] or (None if given["hw"] else own_setup()):
-        code = machine.set_up(setup_files(directory), options)
+        code = machine.set_up(files_to_send(directory), options)
     else:
         joined = machine.join(given["hw"] or "hw", options)
         name = next(entry["name"] for entry in joined["nodes"] if entry["here"])

@@ -43,9 +43,9 @@ def version_options(function: Function) -> Function:
 def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: bool, **options: Any) -> None:
     """Update Headworks itself while units keep running.
 
-    Installs a version (`0.2.0`), a wheel (`FILE.whl`) or a source tree (`./CLONE`) for this platform. The default is
-    the latest version. If the new version does not stay healthy, the platform rolls back and the command exits with
-    status 6.
+    Installs a version (`0.2.0`), a bundle (`FILE.run`), a wheel (`FILE.whl`) or a source tree (`./CLONE`) for this
+    platform, or switches to an installed bundle (`/opt/headworks/current`). The default is the latest version. If the
+    new version does not stay healthy, the platform rolls back and the command exits with status 6.
 
     `--node every` updates all nodes, one at a time, and stops at the first failure. Offline and drained nodes are
     skipped, in which case the command exits with status 3; they are updated when they return, as are new nodes. Without

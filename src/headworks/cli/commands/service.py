@@ -288,9 +288,12 @@ def _recipe_packages(names: tuple[str, ...]) -> tuple[list[tuple[str, ...]], lis
 
 def _declared_packages() -> tuple[list[tuple[str, ...]], list[str]]:
     from headworks.config import Checks, load
+    from headworks.operations.proxy_setup import NGINX_PACKAGES, uses_proxy
 
     loaded = load(layers(None, ()), checks=Checks(environment=dict(os.environ), packages_only=True))
     environments = {pin.programs.packages for _, pin in loaded.provisioning.services.values()} - {()}
+    if uses_proxy(loaded.spec.units.values()):
+        environments.add(NGINX_PACKAGES)
     jars = [jar for _, pin in loaded.provisioning.services.values() for jar in pin.programs.jars]
     if not environments and not jars:
         raise Refused("cannot fetch: no declared service has conda packages", hint="name one, such as postgresql=18")

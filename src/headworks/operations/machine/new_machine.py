@@ -40,7 +40,7 @@ COPY = (
 # Use sudo's PATH, even for root: a Python in the user's own directories could not run the service.
 SET_UP = """trap {remove} EXIT; trap "exit 1" HUP INT TERM; sudo=; [ "$(id -u)" = 0 ] || sudo=sudo; \
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin; \
-$sudo sh {folder}/boot.sh --join - {options} < {folder}/word"""
+$sudo sh {folder}/{installer} --join - {options} < {folder}/word"""
 
 
 class NewMachine:
@@ -79,7 +79,9 @@ class NewMachine:
         if process.returncode:
             raise self._failure(process.returncode)
         directory = shlex.quote(directory)
-        script = SET_UP.format(remove=shlex.quote(f"rm -rf {directory}"), folder=directory, options=shlex.join(options))
+        installer = SCRIPT if files[0].name == SCRIPT else f"{shlex.quote(files[0].name)} --server"
+        remove = shlex.quote(f"rm -rf {directory}")
+        script = SET_UP.format(remove=remove, folder=directory, installer=installer, options=shlex.join(options))
         terminal = ["-t"] if sys.stdin.isatty() else []  # sudo may ask for a password
         with self._start(
             script, terminal, stdin=None if terminal else subprocess.DEVNULL, stdout=sys.stderr

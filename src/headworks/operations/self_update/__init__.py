@@ -6,6 +6,8 @@
     installed.py     switches to the code that pip has installed
     cluster.py       updates the nodes of a cluster
 
+`bundle_installer.py` installs a bundle into the directory that `installation.py` describes.
+
 `behaviour_changes.py` finds the units that an update affects. `upgrade_notes.py` and `older_command.py` report them.
 
 `host/launcher.py` selects the version to run, and `system/nodes/fleet/version_convergence.py` finds nodes that lag

@@ -70,7 +70,7 @@ def update_nodes(
     with Procedure.open(journal_file(client.home, UPDATE), UpdateRecord, "cluster update", show) as procedure:
         home, source, previous = client.home, VersionSource.read(text), procedure.record
         kept = previous.target if previous else read_record(target_file(home), UpdateTarget)
-        if (text or kept is None) and not source.version and (source.path is None or source.path.suffix != ".whl"):
+        if (text or kept is None) and not (source.version or source.wheel_directory or source.is_bundle):
             hint = "specify a version or a wheel; `pip wheel --no-deps CLONE` builds one"
             raise Refused(f"cannot install {text or 'the latest version'} with --node", hint=hint)
         nodes = _selected_nodes(client, names)
@@ -132,13 +132,13 @@ def _sources(home: Path) -> Path:
 
 
 def _keep_source(home: Path, source: VersionSource) -> str:
-    """Copy the wheel and the dependencies beside it. Returns the source argument, which identifies the content."""
+    """Copy a bundle, or a wheel and its dependencies. Returns the source argument, which identifies the content."""
     if source.path is None:
         return source.text
     try:
         wheels = _sources(home) / hashlib.sha256(source.path.read_bytes()).hexdigest()[:16]
         wheels.mkdir(parents=True, exist_ok=True)
-        for path in source.path.parent.glob("*.whl"):
+        for path in [source.path] if source.is_bundle else source.path.parent.glob("*.whl"):
             if path == source.path or not path.name.startswith("headworks-"):
                 files.replace(wheels / path.name, path.read_bytes(), durable=True, mode=0o644)
         files.sync(wheels.parent)

@@ -3,6 +3,7 @@
 It is installed by pip, with the machine's and the user's pip settings, or by uv if there is no pip. Wheels next to a
 given wheel are used, so a directory with all of them needs no network. Dependencies get the versions in the new
 version's lock. A node that cannot get those must still be updatable, so it falls back to the declared ranges.
+A bundle fills the environment itself, and brings its own Python (`bundle_installer.py`).
 
 The directory gets its final name once the version is known. Until then it is locked, like that of a release
 (`host/releases/folders.py`). Called by `upgrade.py`.
@@ -21,21 +22,22 @@ from headworks.errors import Error, NotFound, Refused
 from headworks.foundation import files
 from headworks.host.releases.build_commands import BuildContext, BuildLog, run_command
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
-from headworks.host.unit_python import MADE_BY_UPGRADE
 from headworks.model.releases import OF_PLATFORM
+from headworks.nodes.setup_files import BUNDLE_SUFFIX, check_bundle
 from headworks.operations.releases.build_account import BuildAccount, build_environment
 from headworks.operations.self_update.packages import (
+    LOCK_FILE,
     extras_of,
     inspect_python,
     installed,
     link_packages,
+    mark_as_owned,
     relocate_scripts,
 )
 
 LAST_LINES = 6
-LOCK_FILE = "headworks/constraints.txt"  # in site-packages; released versions look for it in their successors
 VERSION = re.compile(r"[0-9][A-Za-z0-9._+!-]*")
-FILES = (".whl", ".tar.gz", ".zip")
+FILES = (".whl", ".tar.gz", ".zip", BUNDLE_SUFFIX)
 
 
 @dataclass(frozen=True)
@@ -50,7 +52,7 @@ class UpdateOptions:
 
 @dataclass(frozen=True)
 class VersionSource:
-    """The version to install. `text` is the user's argument; `path` is a wheel, an archive or a directory."""
+    """The version to install. `text` is the user's argument; `path` is a bundle, a wheel, an archive or a directory."""
 
     text: str
     version: str = ""
@@ -67,6 +69,8 @@ class VersionSource:
         if "/" in name or name.endswith(FILES):
             if not Path(name).exists():
                 raise NotFound(f"cannot find {name}", hint="specify a Headworks wheel, or a version such as 0.2.0")
+            if name.endswith(BUNDLE_SUFFIX):
+                check_bundle(Path(name))
             return cls(text, path=Path(name).absolute(), extras=extras)
         if not VERSION.fullmatch(name):
             raise Refused(
@@ -74,6 +78,11 @@ class VersionSource:
                 hint="specify a version such as 0.2.0, or a path such as ./headworks",
             )
         return cls(text, name, extras=extras)
+
+    @property
+    def is_bundle(self) -> bool:
+        """Whether the source is a bundle file."""
+        return self.path is not None and self.path.suffix == BUNDLE_SUFFIX
 
     @property
     def wheel_directory(self) -> Path | None:
@@ -134,6 +143,9 @@ def _install(environment: Environment, source: VersionSource, running: str, log:
         environment.home, prefix, BuildAccount(), {"PIP_USER": "0", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
     )
     run = _Commands(BuildContext(prefix, env, environment.folder.lock), log, source)
+    if source.is_bundle:
+        _install_bundle(run, environment, source, running)
+        return
     run(old.base, "-I", "-m", "venv", "--without-pip", str(prefix))
     packages = Path(next(path for path in inspect_python(environment.python).packages if path.startswith(str(prefix))))
     known = installed(old.path)
@@ -159,7 +171,18 @@ def _install(environment: Environment, source: VersionSource, running: str, log:
             f"so other compatible versions are used; see {log}"
         )
     relocate_scripts(prefix)
-    (prefix / MADE_BY_UPGRADE).write_text(f"{source.text}\n")
+    mark_as_owned(prefix, source.text)
+
+
+def _install_bundle(run: _Commands, environment: Environment, source: VersionSource, running: str) -> None:
+    options = {
+        "prefix": AppFolder(environment.home, OF_PLATFORM).path.absolute(),
+        "environment": environment.folder.path.absolute(),
+        "replaces": running,
+        "extras": ",".join(source.extras),
+    }
+    run("sh", str(source.path), *(f"--{name}={value}" for name, value in options.items()))
+    environment.name = installed(inspect_python(environment.python).path)[OF_PLATFORM].version
 
 
 def _installer(run: _Commands, python: str, packages: Path) -> list[str]:

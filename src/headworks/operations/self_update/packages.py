@@ -24,10 +24,13 @@ from msgspec import Struct
 from headworks.errors import Refused
 from headworks.foundation import files
 from headworks.host.empty_files import was_emptied
+from headworks.host.unit_python import MADE_BY_UPGRADE
 from headworks.model.releases import OF_PLATFORM
 
 DEVELOPMENT_EXTRAS = frozenset({"mutate", "test"})
 SCRIPTS = "bin"
+WHEELS = "wheels"  # in the environment of a bundle: those of the extras
+LOCK_FILE = "headworks/constraints.txt"  # in site-packages; released versions look for it in their successors
 _INSPECT_SCRIPT = """
 import json, site, sys
 print(json.dumps({"base": getattr(sys, "_base_executable", None) or sys.executable, "path": sys.path[1:],
@@ -70,6 +73,23 @@ def installed(path: Sequence[str]) -> dict[str, metadata.Distribution]:
     return packages
 
 
+def wheel_identity(wheel: Path) -> tuple[str, str]:
+    """The package name and the version in a wheel's file name."""
+    name, version, *_ = wheel.name.split("-")
+    return _normalize_name(name), version
+
+
+def mark_as_owned(environment: Path, source: str) -> None:
+    """Record that an environment exists for Headworks alone, and where missing extras come from."""
+    lock = next(environment.glob(f"lib/*/site-packages/{LOCK_FILE}"), None)
+    sources = {
+        "wheels": WHEELS if (environment / WHEELS).is_dir() else None,
+        "constraints": str(lock.relative_to(environment)) if lock else None,
+    }
+    (environment / "headworks-environment.json").write_text(json.dumps(sources))
+    (environment / MADE_BY_UPGRADE).write_text(f"{source}\n")
+
+
 def _normalize_name(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 
@@ -109,11 +129,11 @@ def link_packages(known: Mapping[str, metadata.Distribution], environment: Path,
         if name in known and new:
             visited |= new
             if (name, "") in new:
-                _link(known[name], environment, packages)
+                link_package(known[name], environment, packages)
             pending += [(other, inner) for other, extra, inner in _requirements(known[name]) if (name, extra) in new]
 
 
-def _link(package: metadata.Distribution, environment: Path, packages: Path) -> None:
+def link_package(package: metadata.Distribution, environment: Path, packages: Path) -> None:
     """Link the files of a package. An incomplete package is left for pip to install."""
     listed = list(csv.reader((package.read_text("RECORD") or "").splitlines()))  # since 3.12 `files` hides missing ones
     if any(was_emptied(Path(str(package.locate_file(row[0]))), row) for row in listed if row):

@@ -42,7 +42,8 @@ from headworks.model.releases import OF_PLATFORM
 from headworks.operations.listener import Reporter
 from headworks.operations.releases.build_account import check_owner
 from headworks.operations.self_update.environment import UpdateOptions, VersionSource, make
-from headworks.operations.self_update.packages import inspect_python, installed
+from headworks.operations.self_update.installation import activate_interpreter, is_installed_version
+from headworks.operations.self_update.packages import extras_of, inspect_python, installed
 from headworks.operations.self_update.rehearsal import READY_TIMEOUT_S, rehearse, rejected_settings
 from headworks.operations.self_update.unsupported_settings import rollback_warnings
 from headworks.operations.self_update.upgrade_notes import notes_of
@@ -58,6 +59,8 @@ BACKUP = "run `hw backup FILE` before updating to keep a copy that the old versi
 def upgrade(report: Reporter, home: Path, text: str, options: UpdateOptions, *, explain: bool) -> Answer:
     """Install and activate another version, and return `hw.upgrade/1`. `explain` reports the plan first."""
     source = VersionSource.read(text)
+    if source.path is not None and is_installed_version(source.path):
+        return _use_installation(report, home, source.path.resolve(), source.extras, options)
     versions, running = _versions(home)
     started_at = time.monotonic()
     report(f"installing {text or 'the newest version of Headworks'} for {label(home)}")
@@ -67,10 +70,7 @@ def upgrade(report: Reporter, home: Path, text: str, options: UpdateOptions, *, 
         if environment.warning:
             report(f"warning: {environment.warning}", "yellow")
         report(f"Headworks {environment.name} installed in {span(time.monotonic() - started_at)}")
-        format = _test_start(home, environment.python, environment.name, options)
-        plan = _plan(home, running, environment.name, format)
-        if notes := notes_of(environment.python, home, running.name):
-            report(notes, "yellow")
+        plan = _examine(report, home, running, environment.python, environment.name, options)
         if options.only_plan:
             environment.folder.discard()
             return plan
@@ -91,12 +91,60 @@ def upgrade(report: Reporter, home: Path, text: str, options: UpdateOptions, *, 
             time.time(),
             options.healthy_for_s,
         )
+        activate_interpreter(environment.folder.path)
         _begin(home, versions, running, new)
     except BaseException:
         environment.folder.discard()
         raise
     environment.folder.complete()
     return _follow(report, home, plan, new, options)
+
+
+def _use_installation(
+    report: Reporter, home: Path, directory: Path, extras: frozenset[str], options: UpdateOptions
+) -> Answer:
+    """Switch to a version that a bundle has installed outside the home, without copying it."""
+    python = str(directory / "bin/python")
+    versions, running = _versions(home, may_be_on_trial=True)
+    if running.python == python:
+        plan = _plan(home, running, running.name, _format(home))
+        return {**plan, "status": "done", "result": f"the platform already uses Headworks {running.name}"}
+    if running.state == "trial" and hello(home) is None and not options.only_plan:  # it would never end
+        _abort_trial(report, home, options)
+    versions, running = _versions(home)
+    if not defect(home, running):
+        extras |= _extras(_python(home, running))
+    if missing := ",".join(sorted(extras - _extras(python))):
+        hint = f"install its bundle again with `--extras {missing}`, or pass the bundle to this command"
+        raise Refused(f"cannot use {directory}: it lacks the extras {missing}", hint=hint)
+    for version in versions.versions:
+        if version.python == python and version.state == "good" and version is not running:
+            return roll_back(report, home, version.name, options)
+    plan = _examine(report, home, running, python, directory.name, options)
+    if options.only_plan:
+        return plan
+    number = max(version.number for version in versions.versions) + 1
+    source = str(directory)
+    new = Version(number, directory.name, python, "trial", source, login_name(), time.time(), options.healthy_for_s)
+    _begin(home, versions, running, new)
+    return _follow(report, home, plan, new, options)
+
+
+def _extras(python: str) -> set[str]:
+    return set(extras_of(installed(inspect_python(python).path)))
+
+
+def _examine(report: Reporter, home: Path, running: Version, python: str, name: str, options: UpdateOptions) -> Answer:
+    """Test-start a new version, report what changes for the units, and return the plan."""
+    plan = _plan(home, running, name, _test_start(home, python, name, options))
+    if notes := notes_of(python, home, running.name):
+        report(notes, "yellow")
+    before = Path(_python(home, running)).resolve().name
+    after = Path(python).resolve().name
+    if before != after and "." in before and "." in after:
+        advice = "reinstall plugins and packages that you have added to it"
+        report(f"warning: the `python` of units changes from {before} to {after}; {advice}", "yellow")
+    return plan
 
 
 def roll_back(report: Reporter, home: Path, name: str | None, options: UpdateOptions) -> Answer:

@@ -1,0 +1,82 @@
+"""Builds of the release artifacts, and a numbered load that reveals lost records."""
+
+from __future__ import annotations
+
+import json
+import platform
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from typing import NamedTuple
+
+from artifacts.deb import ARCHITECTURES
+from support.debian_machines import Machine
+from support.waiting import wait_for
+
+PLATFORM = """
+version: 1
+platform: headworks
+topics: {numbers: {}, copies: {}}
+services:
+  counter: {command: [python, counter.py, "${data_dir}"]}
+stages:
+  copy: {from: numbers, sql: select n from records, to: copies}
+"""
+COUNTER = """
+import pathlib, signal, sys, time
+from headworks.unit import topics
+
+stopping = []
+signal.signal(signal.SIGTERM, lambda *_: stopping.append(True))
+saved = pathlib.Path(sys.argv[1], "next")
+number = int(saved.read_text()) if saved.exists() else 0
+print("counting from", number, flush=True)
+while not stopping:
+    topics.write("numbers", {"n": number})
+    number += 1
+    time.sleep(0.005)
+saved.write_text(str(number))
+"""
+
+
+class Build(NamedTuple):
+    directory: Path
+    version: str
+
+    @property
+    def bundle(self) -> Path:
+        return self.directory / f"headworks-{self.version}-linux-{platform.machine()}.run"
+
+    @property
+    def package(self) -> Path:
+        return self.directory / f"headworks_{self.version}_{ARCHITECTURES[platform.machine()]}.deb"
+
+
+def upload(machine: Machine, file: Path) -> str:
+    shutil.copy(file, machine.root / "srv")
+    return f"/srv/{file.name}"
+
+
+def write_load(directory: Path) -> None:
+    directory.mkdir(exist_ok=True)
+    (directory / "platform.yaml").write_text(PLATFORM)
+    (directory / "counter.py").write_text(COUNTER)
+
+
+def check_load(run: Callable[[str], str], step: str) -> None:
+    """Records still pass through the stage, and none is lost or repeated."""
+
+    def numbers(topic: str) -> list[int]:
+        lines = run(f"hw topic tail {topic} --from earliest --raw").splitlines()
+        return [json.loads(line)["n"] for line in lines if line.startswith("{")]
+
+    sent = len(wait_for(lambda: numbers("numbers"), "the first record"))
+    wait_for(lambda: len(numbers("copies")) > sent + 100, "further records")
+    copies = numbers("copies")
+    assert copies == list(range(len(copies)))
+    print(f"{step}: {len(copies)} records, none lost or repeated")
+
+
+def pids(run: Callable[[str], str]) -> list[str]:
+    """Those of the boot process and the counter."""
+    return [run(f"pgrep -of '{pattern}'") for pattern in ("[/]hwboot /", "[c]ounter.py")]
