@@ -8,6 +8,7 @@
 #     sudo sh FILE --server [OPTIONS]   also set up the service; see --server --help
 #     sh FILE --check                   only verify that the file is intact and suits this machine
 set -eu
+{  # the shell reads this block to its end first, so a truncated one fails
 umask 022
 
 bundle=$(readlink -f -- "$0")
@@ -40,10 +41,8 @@ install_command() {
     if [ "$(id -u)" = 0 ]; then prefix=/opt/headworks; else prefix=~/.local/lib/headworks; fi
     previous=''
     for argument; do
-        case $previous=$argument in
-        --prefix=*) prefix=$argument ;;
-        *=--prefix=*) prefix=${argument#*=} ;;
-        esac
+        [ "$previous" != --prefix ] || prefix=$argument
+        case $argument in --prefix=*) prefix=${argument#*=} ;; esac
         previous=$argument
     done
     scratch=$prefix/.unpacked-$$
@@ -64,4 +63,5 @@ case ${1:-} in
 --server) check; shift; set_up_server "$@" ;;
 *) check; install_command "$@" ;;
 esac
+}
 exit

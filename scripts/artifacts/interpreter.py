@@ -75,6 +75,7 @@ def build(architecture: str, tree: Path, cache: Path) -> list[PackageRecord]:
         for name in used:
             if (licenses := packages / name / "info/licenses").exists():  # SQLite is in the public domain
                 shutil.copytree(licenses, tree / "licenses" / name)
+    _use_letter_directories(target / "lib/libtinfow.so.6")
     binaries = [target / EXECUTABLE, *target.glob(f"{STDLIB}/lib-dynload/*.so")]
     subprocess.run([f"{architecture}-linux-gnu-strip", "--strip-debug", *binaries], check=True)
     return [record for record in records if record["name"] in used]
@@ -116,6 +117,11 @@ def relocate_binary(data: bytes, placeholder: bytes) -> bytes:
         return relocate_text(string[0], placeholder).ljust(len(string[0]), b"\0")
 
     return re.sub(re.escape(placeholder) + rb"[^\0]*", padded, data)
+
+
+def _use_letter_directories(library: Path) -> None:
+    """conda's ncurses looks for `terminfo/./78/xterm`, whereas distributions have `terminfo/x/xterm`."""
+    library.write_bytes(library.read_bytes().replace(b"%s/./%02x/%s\0", b"%s/././%c/%s\0"))
 
 
 def _copy_python(package: Path, target: Path) -> None:

@@ -109,7 +109,8 @@ def test_nodes_are_added_and_updated(setup: str, current: Build, newer: Build, t
         shutil.copy(first.root / "srv/key.pub", second.root / "opt/keys")
         options = "-oHostKey=/opt/host -oAuthorizedKeysFile=/opt/keys -oUsePAM=no -oStrictModes=no"
         second.run(
-            "rm /usr/bin/python3*; id sshd || useradd sshd; mkdir /run/sshd; ssh-keygen -qt ed25519 -N '' -f /opt/host; "
+            "rm /usr/bin/python3*; "
+            "id sshd || useradd sshd; mkdir /run/sshd; ssh-keygen -qt ed25519 -N '' -f /opt/host; "
             f"LD_LIBRARY_PATH=$(echo /opt/sshd/usr/lib/*-linux-gnu) /opt/sshd/usr/sbin/sshd -f /dev/null {options}"
         )
         ssh = "ssh -i /srv/key -oStrictHostKeyChecking=no -oConnectionAttempts=10"

@@ -18,7 +18,7 @@ version: 1
 platform: headworks
 topics: {numbers: {}, copies: {}}
 services:
-  counter: {command: [python, counter.py, "${data_dir}"]}
+  counter: {command: [python, counter.py, "${data_dir}"], data: true}
 stages:
   copy: {from: numbers, sql: select n from records, to: copies}
 """

@@ -121,6 +121,7 @@ def test_what_the_code_imports_is_declared() -> None:
 def test_what_the_tests_import_is_declared() -> None:
     """The tests also import each other, the benchmarks and the example: modules that belong to no package."""
     own = {path.stem for path in files(".py", under=["tests", "benchmarks", "examples", "scripts"])} | {
+        "artifacts",
         "support",
         "clients",
         "bank",

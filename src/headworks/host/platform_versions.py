@@ -36,7 +36,7 @@ HEALTHY_FOR_S = 60.0
 KEPT = 2  # known good versions to keep besides the current one
 SHOWN_MAX = 50  # in the history
 BROKEN = "its environment is broken"  # prefix of a stored `reason`
-REINSTALL = "reinstall that version with `hw self-update VERSION`"
+REINSTALL = "reinstall that version with `hw self-update FILE`"
 
 State = Literal["trial", "good", "rejected", "removed"]
 

@@ -19,7 +19,7 @@ HOME_FILES = {
     Layout.CONSOLE_ACCESS: "all console tokens are lost: delete the file, and create new ones with `hw console token`",
     f"{Layout.TOPIC_SCHEMAS}/*/*.json": f"{FROM_BACKUP}, or delete it; the version in use is repaired at startup",
     f"{Layout.NODE_FOLDER}/*.pem": f"{FROM_BACKUP}, or join the node again",
-    f"{Layout.PLATFORM_VERSIONS}/{launcher.FILE}": "hw up, then hw self-update VERSION",
+    f"{Layout.PLATFORM_VERSIONS}/{launcher.FILE}": "hw up, then hw self-update FILE",
 }
 
 

@@ -68,7 +68,7 @@ class VersionSource:
             return cls(text, extras=extras)
         if "/" in name or name.endswith(FILES):
             if not Path(name).exists():
-                raise NotFound(f"cannot find {name}", hint="specify a Headworks wheel, or a version such as 0.2.0")
+                raise NotFound(f"cannot find {name}", hint="specify a Headworks bundle or wheel")
             if name.endswith(BUNDLE_SUFFIX):
                 check_bundle(Path(name))
             return cls(text, path=Path(name).absolute(), extras=extras)

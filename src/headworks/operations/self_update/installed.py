@@ -35,7 +35,7 @@ def use_installed(report: Reporter, home: Path) -> Answer:
         message = (
             "cannot use the installed Headworks: `hw self-update` has pinned this platform to another installation"
         )
-        raise Refused(message, hint="run `hw self-update VERSION` instead")
+        raise Refused(message, hint="run `hw self-update FILE` instead")
     with connect_to_boot(home) as boot:
         before = boot.call("hello")["system"]["pid"]
     other = _other_installation(home)

@@ -22,6 +22,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from headworks.errors import Refused
+from headworks.extras import OWNED_FILE
 from headworks.foundation import files
 from headworks.host.empty_files import was_emptied
 from headworks.host.unit_python import MADE_BY_UPGRADE
@@ -86,7 +87,7 @@ def mark_as_owned(environment: Path, source: str) -> None:
         "wheels": WHEELS if (environment / WHEELS).is_dir() else None,
         "constraints": str(lock.relative_to(environment)) if lock else None,
     }
-    (environment / "headworks-environment.json").write_text(json.dumps(sources))
+    (environment / OWNED_FILE).write_text(json.dumps(sources))
     (environment / MADE_BY_UPGRADE).write_text(f"{source}\n")
 
 
