@@ -59,7 +59,7 @@ def test_two_commands_start_the_pipeline_example(current: Build, servers: Path, 
 
 def test_the_interpreter_uses_the_systems_certificates_zones_and_terminals(current: Build, bare: Machine) -> None:
     as_ann(bare, f"sh {upload(bare, current.bundle)} --prefix 'my programs'; hw --version")
-    check = f"'/home/ann/my programs/current/bin/python' -c {shlex.quote(PORTABILITY)}"
+    check = f"~ann/'my programs/current/bin/python' -c {shlex.quote(PORTABILITY)}"
     bare.run("cd /srv; openssl req -x509 -nodes -subj /CN=site -newkey rsa:2048 -keyout site.key -out site.crt")
     assert "CERTIFICATE_VERIFY_FAILED" in bare.run(check, 1)
     bare.run(f"install -D /srv/site.crt /etc/pki/tls/cert.pem; {check}")  # as on RHEL

@@ -45,6 +45,9 @@ def test_a_released_server_moves_to_the_package_and_between_builds(
             assert machine.run("hw --version").split()[-1] == build.version
             check_load(machine.run, build.package.name)
             assert pids(machine.run) == before
+        machine.run("hw restart counter copy")
+        check_load(machine.run, "restarted units")
+        assert machine.run("hw exec counter -- python -c 'import sys; print(sys.prefix)'") == "/opt/headworks/env\n"
         machine.run("systemctl stop headworks; rm -r /usr/bin/python3* /opt/headworks/env; systemctl start headworks")
         check_load(machine.run, "without the system's Python")
 

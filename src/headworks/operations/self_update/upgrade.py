@@ -36,7 +36,7 @@ from headworks.host.platform_versions import (
     switch,
     versions_of,
 )
-from headworks.host.releases.folders import ReleaseFolder
+from headworks.host.releases.folders import AppFolder, ReleaseFolder
 from headworks.host.unit_python import is_made_for_us
 from headworks.model.releases import OF_PLATFORM
 from headworks.operations.listener import Reporter
@@ -70,7 +70,9 @@ def upgrade(report: Reporter, home: Path, text: str, options: UpdateOptions, *, 
         if environment.warning:
             report(f"warning: {environment.warning}", "yellow")
         report(f"Headworks {environment.name} installed in {span(time.monotonic() - started_at)}")
-        plan = _examine(report, home, running, environment.python, environment.name, options)
+        format = _test_start(home, environment.python, environment.name, options)
+        plan = _plan(home, running, environment.name, format)
+        _report_changes(report, home, running, environment.python)
         if options.only_plan:
             environment.folder.discard()
             return plan
@@ -120,10 +122,12 @@ def _use_installation(
     for version in versions.versions:
         if version.python == python and version.state == "good" and version is not running:
             return roll_back(report, home, version.name, options)
-    plan = _examine(report, home, running, python, directory.name, options)
+    plan = _plan(home, running, directory.name, _test_start(home, python, directory.name, options))
+    _report_changes(report, home, running, python)
     if options.only_plan:
         return plan
     number = max(version.number for version in versions.versions) + 1
+    AppFolder(home, OF_PLATFORM).versions.mkdir(mode=0o755, parents=True, exist_ok=True)
     source = str(directory)
     new = Version(number, directory.name, python, "trial", source, login_name(), time.time(), options.healthy_for_s)
     _begin(home, versions, running, new)
@@ -134,17 +138,14 @@ def _extras(python: str) -> set[str]:
     return set(extras_of(installed(inspect_python(python).path)))
 
 
-def _examine(report: Reporter, home: Path, running: Version, python: str, name: str, options: UpdateOptions) -> Answer:
-    """Test-start a new version, report what changes for the units, and return the plan."""
-    plan = _plan(home, running, name, _test_start(home, python, name, options))
+def _report_changes(report: Reporter, home: Path, running: Version, python: str) -> None:
     if notes := notes_of(python, home, running.name):
         report(notes, "yellow")
     before = Path(_python(home, running)).resolve().name
     after = Path(python).resolve().name
     if before != after and "." in before and "." in after:
         advice = "reinstall plugins and packages that you have added to it"
-        report(f"warning: the `python` of units changes from {before} to {after}; {advice}", "yellow")
-    return plan
+        report(f"warning: the interpreter changes from {before} to {after}; {advice}", "yellow")
 
 
 def roll_back(report: Reporter, home: Path, name: str | None, options: UpdateOptions) -> Answer:
