@@ -60,7 +60,9 @@ UNSYNCED = {
     ),
     "the caller syncs the finished file or tree": (
         "operations/plugin_packages.py:_install", "operations/self_update/environment.py:_install",
-        "operations/self_update/packages.py:_link", "foundation/files.py:_rename_without_replacing",
+        "operations/self_update/packages.py:link_package", "operations/self_update/packages.py:mark_as_owned",
+        "operations/self_update/bundle_installer.py:_create_environment", "*/self_update/installation.py:link*",
+        "foundation/files.py:_rename_without_replacing",
         "foundation/files.py:link",
         "host/boot_process.py:_copy_file", "host/releases/build_records.py:copy_release", "host/releases/folders.py:*",
         "host/releases/sources.py:*", "operations/backup/restoring.py:_write", "operations/offsite/fetching.py:_move",
