@@ -229,6 +229,14 @@ class ConfirmedLocation(TypedDict):
     node: str
     schema: str
 
+class CredentialShape(TypedDict):
+    id: str
+    kind: str
+    since_at: float
+    until_at: float
+    fingerprint: str
+    here: bool
+
 class DeliveryResult(TypedDict):
     number: int
     error: str
@@ -357,6 +365,21 @@ class GivenAccess(TypedDict):
     access: Access
     url: str
     schema: str
+
+class GrantList(TypedDict):
+    grants: list[GrantShape]
+    unconfirmed: list[Unreachable]
+    token: str
+    schema: str
+
+class GrantShape(TypedDict):
+    name: str
+    role: str
+    app: str
+    since_at: float
+    until_at: float
+    suspended: bool
+    credentials: list[CredentialShape]
 
 HealthPart = TypedDict(
     "HealthPart",
@@ -917,6 +940,15 @@ class SetResult(TypedDict):
     taken: int
     refused: dict[str, str]
 
+class SettingChange(TypedDict):
+    key: str
+    old: str | None
+    new: str | None
+    subject: str
+    risk: str | None
+    warning: str
+    from_recipe: bool
+
 class SilenceShape(TypedDict):
     id: str
     pattern: str
@@ -1105,6 +1137,7 @@ Upgrade = TypedDict(
         "release": int,
         "request": str | None,
         "waves": list[WaveShape],
+        "settings": list[SettingChange],
         "schema": str,
     },
 )
