@@ -27,12 +27,14 @@ LOCK = Path(__file__).with_name("python.json")
 EXECUTABLE = f"bin/python{VERSION}"
 STDLIB = f"lib/python{VERSION}"
 # GNU Readline is omitted because of its licence, and Tk because it needs X11.
-PACKAGES = "python bzip2 icu libexpat libffi liblzma libmpdec libsqlite libuuid libzlib ncurses openssl"
+PACKAGES = "python bzip2 libexpat libffi liblzma libmpdec libsqlite libuuid libzlib ncurses openssl"
+# Some builds of SQLite link ICU, which takes 40 MB and needs a newer libstdc++ than Debian 12 has.
+SQLITE_WITHOUT_ICU = {"aarch64": "libsqlite=3.52.0=h022381a_0"}
 OMITTED = (
     "config-* idlelib test tkinter turtle* site-packages/* _sysconfigdata_*conda* *.orig **/__pycache__ "
     "lib-dynload/readline.* lib-dynload/_tkinter.* lib-dynload/*test* lib-dynload/xx*"
 )
-SYSTEM_LIBRARY = re.compile(r"ld-linux.*|lib(c|dl|m|pthread|rt|util|gcc_s|stdc\+\+)\.so.*")
+SYSTEM_LIBRARY = re.compile(r"ld-linux.*|lib(c|dl|m|pthread|rt|util|gcc_s)\.so.*")
 NO_PREFIX = b"/usr/lib/headworks/none"  # only root could create it
 SYSTEM_PATHS = {
     b"/ssl/cert.pem": b"/etc/pki/tls/cert.pem",  # RHEL
@@ -55,10 +57,11 @@ def lock() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         channel = CondaChannel(configured_source(), Path(scratch), print)
         for architecture, subdir in SUBDIRS.items():
-            records = sorted(channel.resolve([f"python={VERSION}"], subdir), key=lambda record: record["name"])
-            pinned[architecture] = [
-                {field: record[field] for field in fields} for record in records if record["name"] in PACKAGES.split()
-            ]
+            records = {record["name"]: record for record in channel.resolve([f"python={VERSION}"], subdir)}
+            if "icu" in records and architecture in SQLITE_WITHOUT_ICU:
+                others = channel.resolve([SQLITE_WITHOUT_ICU[architecture]], subdir)
+                records["libsqlite"] = next(record for record in others if record["name"] == "libsqlite")
+            pinned[architecture] = [{field: records[name][field] for field in fields} for name in PACKAGES.split()]
     LOCK.write_text(json.dumps(pinned, indent=1) + "\n")
 
 

@@ -32,7 +32,7 @@ def cache(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def make_dist(source: Path, build: Build) -> Build:
     if not build.package.exists():
         command = [sys.executable, "-m", "artifacts", "--source", source, "--output", build.directory]
-        subprocess.run(command, cwd=ROOT / "scripts", check=True)
+        subprocess.run(command, cwd=source / "scripts", check=True)
     return build
 
 
@@ -43,13 +43,15 @@ def current(cache: Path) -> Build:
 
 @pytest.fixture(scope="session")
 def newer(cache: Path, tmp_path_factory: pytest.TempPathFactory) -> Build:
-    """A later version whose broker differs, so that an update replaces it."""
+    """A later version whose broker and build of Python differ, so that an update replaces them."""
     source = tmp_path_factory.mktemp("newer") / "headworks"
     version = f"{__version__}.post1"
     shutil.copytree(ROOT, source, ignore=lambda parent, _: (".git", ".venv", "build", "dist") * (parent == str(ROOT)))
     for file in (source / "pyproject.toml", source / "src/headworks/__init__.py"):
         file.write_text(file.read_text().replace(f'= "{__version__}"', f'= "{version}"'))
     (source / "src/headworks/streams/newer.py").write_text("# changes the digest of the broker's code\n")
+    with (source / "scripts/artifacts/python.json").open("a") as lock:
+        lock.write("\n")
     return make_dist(source, Build(cache / "newer", version))
 
 
