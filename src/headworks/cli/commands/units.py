@@ -247,9 +247,11 @@ unhold: Callable[..., Any] = _verb("unhold", UNHOLD)
 def select(verb: str, client: Client, names: Sequence[str], choice: Selector) -> list[str]:
     """The names that `hw VERB` applies to with `--all`, `--label` or `--app`."""
     from headworks.cli.commands.configuration import applied
+    from headworks.client.grant import as_platform
     from headworks.host.output.files import was_unit
 
-    spec = applied(client, everything=True)
+    with as_platform():  # only the instances that the caller may list are candidates
+        spec = applied(client, everything=True)
     instances = client.fetch(Units, "GET", "/v1/units")["units"]
     units = {} if spec is None else spec.units
     return targets(verb, names, choice, Candidates(instances, units, time.time(), partial(was_unit, client.home)))
