@@ -171,7 +171,8 @@ def test_a_key_with_shell_access_is_refused(here: Site) -> None:
 
 def test_why_omits_the_output_of_another_app(here: Site) -> None:
     here.up(
-        "services:\n  web: {command: [sh, -c, 'test -e broken || exec sleep 1000; echo private; exit 1'], restart: never}\n"
+        "services:\n  web: {command: [sh, -c, 'test -e broken || exec sleep 1000; echo private; exit 1'],"
+        " restart: never}\n"
     )
     deploy(here, "blog", "services:\n  site: {command: [sleep, '1000'], depends_on: [main/web]}\n").good()
     viewer, client = add_key(here, "vera", "viewer", "--app", "blog"), Client(here.home)

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Denied, NotFound, Refused, Unavailable
+from headworks.foundation import files
 from headworks.foundation.redact import digest_of
 from headworks.home import Layout
 from headworks.host.grant_files import read_grants, write_grants
@@ -53,6 +54,7 @@ class GrantRegistry:
             return read_grants(self.home, self.now())
         except msgspec.DecodeError:
             (self.home / Layout.ACCESS).replace(self.damaged_file)
+            files.sync(self.damaged_file.parent)
             return read_grants(self.home, self.now())
 
     def save(self, state: AccessState) -> None:

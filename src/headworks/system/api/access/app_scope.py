@@ -200,7 +200,6 @@ RULES: dict[tuple[str, str], Callable[[ApiCall, Proceed], Awaitable[Json]]] = {
     ("GET", "/v1/apps/{app}/build-log"): _own_app,
     ("GET", "/v1/apps/{app}/releases"): _own_app,
     ("POST", "/v1/apps/{app}/plan"): _own_app,
-    ("POST", "/v1/apps/{app}/plan"): _own_app,
     ("POST", "/v1/apps/{app}/releases"): _own_app,
     ("POST", "/v1/apps/{app}/rollback"): _own_app,
     ("POST", "/v1/apps/{app}/upgrade"): _own_app,
