@@ -29,6 +29,7 @@ USER_REQUESTS = ("operations/plugin_packages.py", "operations/machine/", "cli/co
 # Patterns of `module:function`, by reason.
 UNSYNCED = {
     "kernel interfaces": ("host/cgroups/*", "stage/worker_threads.py:enter"),
+    "a marker for a killed process; the final record is synced": ("host/pending_changes.py:begin",),
     "temporary files and probes": (
         "nodes/bootstrap.py:main", "foundation/disk_space.py:is_full", "recipes/keepalived/member.py:*",
         "operations/doctor/homes.py:home_writable", "operations/plugin_packages.py:_own_constraint",
