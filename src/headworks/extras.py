@@ -90,7 +90,7 @@ def install_command(extras: str, python: str = "") -> str:
 
 
 def _own_python() -> str:
-    """The `python` of units only borrows the packages of Headworks, and has a link to its `hw` (`unit_python.py`)."""
+    """The `python` of units only borrows the packages of Headworks, and has a link to its `hw`."""
     directory = os.path.dirname(sys.executable)
     if os.path.basename(directory) == "first" and os.path.islink(f"{directory}/hw"):
         return os.path.join(os.path.dirname(os.readlink(f"{directory}/hw")), "python")

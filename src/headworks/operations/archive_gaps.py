@@ -15,7 +15,7 @@ from headworks.operations.archive_overlap import GROUP_RECORDS, RECORDS_MAX
 from headworks.operations.topics.chunks import OffsetRanges, chunks_in
 from headworks.stage.archives.file_index import TIME_MIN, FileIndex, unreadable
 from headworks.stage.archives.file_names import RECOMPUTED, day_of, day_period, stage_names
-from headworks.stage.archives.lineage import Ends, Gap, Lineage, date_counts, ends_of, lineage_path, read_lineage
+from headworks.stage.archives.lineage import Ends, FileGap, Lineage, date_counts, ends_of, lineage_path, read_lineage
 from headworks.stage.archives.parquet import Head
 from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
 from headworks.stage.kafka.notes import topic_id
@@ -28,7 +28,7 @@ class ArchiveGaps:
     def __init__(self, storage: Storage, index: FileIndex) -> None:
         self._storage, self._index = storage, index
         self._topic_id = ""
-        self._gaps = list[Gap]()
+        self._gaps = list[FileGap]()
         self._incomplete_days = set[str]()
         self._recomputed = list[tuple[int, int]]()
         self.missing = list[range]()
@@ -86,7 +86,7 @@ class ArchiveGaps:
             starts, time_ms = lineage.ends, lineage.newest_ms
             if file := commits.get(previous):
                 starts, time_ms = self._ends(file), self._index.summary(file).newest_ms
-            self._gaps.append(Gap(starts, ends, rows, (time_ms, newest_ms), file is None))
+            self._gaps.append(FileGap(starts, ends, rows, (time_ms, newest_ms), file is None))
 
         for number, file in sorted(commits.items()):
             if not previous or number != previous + 1:
@@ -141,7 +141,7 @@ class ArchiveGaps:
             earlier[partition] = range(offsets.start, min(end, offsets.stop))
         return earlier
 
-    def _within(self, gap: Gap, ranges: OffsetRanges) -> OffsetRanges:
+    def _within(self, gap: FileGap, ranges: OffsetRanges) -> OffsetRanges:
         inside = OffsetRanges()
         for partition, offsets in ranges.items():
             start, end = (self._offset(ends, partition[1]) for ends in (gap.starts, gap.ends))

@@ -7,9 +7,9 @@ import re
 import subprocess
 import sys
 import venv
+from importlib.util import find_spec
 from pathlib import Path
 
-import pip
 import pytest
 
 import headworks
@@ -27,7 +27,7 @@ def prefix(tmp_path):
     """The environment of a platform that has updated itself."""
     prefix, versions = tmp_path / "env", tmp_path / Layout.PLATFORM_VERSIONS
     venv.create(prefix, symlinks=True)
-    (next(prefix.glob("lib/*/site-packages")) / "pip").symlink_to(Path(pip.__file__).parent)
+    (next(prefix.glob("lib/*/site-packages")) / "pip").symlink_to(Path(find_spec("pip").origin).parent)
     (prefix / "wheels").mkdir()
     (prefix / "lock").write_text("paho-mqtt==2.1\n")
     (prefix / extras.OWNED_FILE).write_text('{"wheels": "wheels", "constraints": "lock"}')

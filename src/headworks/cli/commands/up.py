@@ -100,10 +100,10 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     """
     cli.may_start = True
     started_at, is_tied = time.time(), bool(options["exit_with"] or options["exit_with_any"])
-    if is_tied and (detach or wait):
-        raise click.UsageError("`--exit-with` cannot be combined with `-d` or `--wait`")
-    if options["foreground"] and (detach or wait):
-        raise click.UsageError("`--foreground` cannot be combined with `-d` or `--wait`")
+    if (is_tied or options["foreground"]) and (detach or wait):
+        raise click.UsageError(
+            f"`{'--exit-with' if is_tied else '--foreground'}` cannot be combined with `-d` or `--wait`"
+        )
     is_init = os.getpid() == 1 and not (detach or wait)
     is_foreground = not is_tied and (options["foreground"] or is_init)
     if is_init:
@@ -121,16 +121,12 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     if wait and loaded is None and not (client.home / Layout.RUNTIME).exists():
         raise _not_configured(client.home)  # an empty home would block `hw restore`
     was_running = early is None and find_home.is_running(client.home)
-    if is_tied and was_running:
-        hint = f"stop it with `{find_home.command(client.home)} down`, or run a task with `hw run NAME`"
-        raise Refused("cannot use --exit-with: the platform is already running", hint=hint)
+    if (is_tied or is_foreground) and was_running:
+        raise _already_running(client.home, is_tied=is_tied)
     if is_foreground:
         from headworks.cli.exit_with import stopped_on_failure
         from headworks.cli.foreground import run_in_foreground
 
-        if was_running:
-            hint = f"stop it with `{find_home.command(client.home)} down`, or follow its output with `hw logs -f`"
-            raise Refused("cannot run in the foreground: the platform is already running", hint=hint)
         with stopped_on_failure(cli):
             _start(cli, client, loaded, early, _Start(was_running, options["again"]))
             run_in_foreground(cli, client, started_at)
@@ -147,6 +143,13 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
             )
     _start(cli, client, loaded, early, _Start(was_running, options["again"]))
     _after_apply(cli, client, options["timeout_s"], wait=wait, detach=detach)
+
+
+def _already_running(home: Path, *, is_tied: bool) -> Refused:
+    option = "--exit-with" if is_tied else "--foreground"
+    alternative = "run a task with `hw run NAME`" if is_tied else "follow its output with `hw logs -f`"
+    hint = f"stop it with `{find_home.command(home)} down`, or {alternative}"
+    return Refused(f"cannot use {option}: the platform is already running", hint=hint)
 
 
 def _not_configured(home: Path) -> NotFound:

@@ -24,7 +24,7 @@ GAPS_MAX = 1000
 Ends = dict[int, tuple[int, str]]
 
 
-class Gap(NamedTuple):
+class FileGap(NamedTuple):
     """The offsets of missing original files and of the next file, which has `rows`.
 
     A writer's first file counts too, without `starts`, because the stage may have skipped earlier records.
@@ -47,14 +47,14 @@ class Lineage(msgspec.Struct):
     complete_from_ms: int = 0  # earlier rows may be missing or repeated
     merged: dict[str, int] = {}  # the time of the newest row of each merged file
     missing: dict[str, int] = {}  # likewise, of vanished files
-    gaps: list[Gap] = []
+    gaps: list[FileGap] = []
     recomputed: list[tuple[int, int]] = []  # periods; only for the writer `RECOMPUTED`, whose files count as merged
 
     def add(self, number: int, footer: pq.FileMetaData, newest_ms: int, *, is_oldest: bool = False) -> bool:
         """Append an original file, and return whether it follows without a gap, a replay or another origin."""
         ends = ends_of(footer)
         if not self.number or number > self.number + 1:
-            self.gaps = [*self.gaps, Gap(self.ends, ends, footer.num_rows, (self.newest_ms, newest_ms), is_oldest)][
+            self.gaps = [*self.gaps, FileGap(self.ends, ends, footer.num_rows, (self.newest_ms, newest_ms), is_oldest)][
                 -GAPS_MAX:
             ]
         advance = sum(offset for offset, _ in ends.values()) - sum(offset for offset, _ in self.ends.values())
