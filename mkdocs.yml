@@ -82,8 +82,8 @@ nav:
       - guides/cluster-backup.md
       - guides/systemd-and-updates.md
       - guides/security.md
-      - Work as a team: guides/team.md
-      - Review and trace changes: guides/changes.md
+      - guides/team.md
+      - guides/changes.md
       - guides/troubleshooting.md
   - Reference:
       - Interfaces:
@@ -138,8 +138,8 @@ nav:
           - reference/events.md
           - reference/metrics.md
           - reference/secrets.md
-          - Access: reference/access.md
-          - Remote operation: reference/remote.md
+          - reference/access.md
+          - reference/remote.md
           - reference/outbound.md
       - Migration:
           - reference/compatibility.md
