@@ -144,6 +144,8 @@ def _routine_kind(record: ChangeRecord) -> tuple[str, str] | None:
     """The counter of a change that a script may repeat without end."""
     if record.by.startswith(UNIT):
         return record.by, "changes by this unit"
+    if record.action == "login":
+        return record.by, "logins"
     if record.action in DATA_ACTIONS:
         return record.by, "writes of data"
     return None if record.outcome in SUCCESSES else (record.by, f"{record.outcome} attempts")
