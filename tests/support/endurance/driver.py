@@ -135,6 +135,8 @@ class Driver:
         self._prove_clean_status()
         self._eventually(lambda: ["none was sent"] * (world.receiver.heartbeats == heartbeats), "heartbeat")
         self._eventually(self._wrong_release, "shop")
+        if self._world.has_grants:
+            self._eventually(self._wrong_access, "grants and their history")
         self._eventually(lambda: self._watcher.silent() + self._unresolved(), "alerts", attend=True)
         self._require(["shop/journal ran twice at once"] * world.settings.overlap_marker.exists())
         self._require(checker.repeated_runs(workloads.scheduled_runs(world)))
@@ -177,6 +179,8 @@ class Driver:
                     world.hw(node, "stage", "acknowledge", unit)
             if timed_out := TIMED_OUT_ROLLOUT.match(condition.text):  # time jumped while the node was deploying
                 world.hw(SERVER, "upgrade", *timed_out.groups())
+            if condition.id == "faults:access-restored":
+                world.hw(node, "access", "resume")
             if condition.id == "offsite:kit":
                 backups.store_kit(world, node)
             if condition.id.startswith("backup:"):
@@ -240,6 +244,15 @@ class Driver:
             return remaining
         done = self._world.server.hw("status", "--strict")
         return [f"hw status --strict exits with status {done.code}:\n{done.out}{done.err}"] if done.code else []
+
+    def _wrong_access(self) -> list[str]:
+        server = self._world.server
+        names = [grant["name"] for grant in server.hw("access", "ls", "--json").good().json["grants"]]
+        history = server.hw("events", "--changes", "--subject", "old-token").good().out
+        violations = [] if names == ["new-token"] else [f"the grants are {names}"]
+        return violations + [
+            f"the history lacks `{action}`" for action in ("access add", "access rm") if action not in history
+        ]
 
     def _wrong_release(self) -> list[str]:
         served, current = workloads.request(self._world.settings.shop_port).decode(), self._world.shop_releases[-1]

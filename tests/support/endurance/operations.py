@@ -250,9 +250,13 @@ def freeze(world: World, random: Random, node: str) -> None:
 
 
 def rotate_secrets(world: World, random: Random, node: str) -> None:
-    """Rotate the database's passwords for a stage and for its administrator."""
+    """Rotate the database's passwords for a stage and for its administrator, and replace a token."""
     for name in ("db.main.archive.password", "db.admin.password"):
         world.hw(node, "secret", "rotate", name).good()
+    for name in ("old-token", "new-token"):
+        world.hw(node, "access", "add", name, "--role", "viewer", "--token").good()
+    world.hw(node, "access", "rm", "old-token").good()
+    world.has_grants = True
 
 
 def power_cut(world: World, random: Random, node: str) -> None:
