@@ -50,7 +50,7 @@ RECORDED_HERE = frozenset({
 })  # fmt: skip
 _PREVIEWS = ("only_plan", "only_print", "only_wait", "dry_run", "list")
 # Besides flags and numbers, only these parameters are recorded. Others may hold data or secrets.
-_SUBJECTS = ("name", "app", "group", "service", "package", "host", "node", "new_node", "nodes")
+_SUBJECTS = ("name", "names", "app", "group", "service", "package", "host", "node", "new_node", "nodes")
 _DETAILS = ("action", "at", "directory", "end", "file", "only", "release", "source", "start", "target", "version")
 
 
@@ -67,6 +67,11 @@ def is_recorded_here(command: str, parameters: Mapping[str, Any]) -> bool:
     if command in ("upgrade", "rollback"):
         return parameters.get("app") == "headworks"
     return command not in READ_ONLY and command not in RECORDED_BY_API
+
+
+def subjects_of(parameters: Mapping[str, Any]) -> list[str]:
+    """The names that a command acts on."""
+    return [word for key in _SUBJECTS for word in _words(parameters.get(key))]
 
 
 def command_name(context: click.Context) -> str:
@@ -97,8 +102,7 @@ class CommandRecord:
         if is_recorded_here(name := command_name(context), context.params):
             from headworks.client.changes import DirectChange
 
-            subjects = [word for key in _SUBJECTS for word in _words(context.params.get(key))]
-            self._change = DirectChange(home, name, subjects, details=" ".join(_details(context)))
+            self._change = DirectChange(home, name, subjects_of(context.params), details=" ".join(_details(context)))
             self._change.begin()
 
     def finish(self, outcome: str, error: str = "") -> None:

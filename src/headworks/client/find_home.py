@@ -40,6 +40,14 @@ SERVICE = Path("/var/lib/headworks")  # the home of the machine's service, if it
 OTHER_DIRECTORY = "other_folder"  # error code for a home that belongs to another directory
 
 
+class SelectionError(Refused):
+    """The user has to select a platform. Over SSH, `--home NAME` would select a local one, so `remote_hint` applies."""
+
+    def __init__(self, message: str, *, hint: str, remote_hint: str) -> None:
+        super().__init__(message, hint=hint)
+        self.remote_hint = remote_hint
+
+
 def find_home(given: str | None = None, *, folder: Path | None = None, env: Mapping[str, str] | None = None) -> Path:
     """Select the home. Raises Refused, listing the platforms, if the choice is ambiguous."""
     env = os.environ if env is None else env
@@ -57,17 +65,21 @@ def find_home(given: str | None = None, *, folder: Path | None = None, env: Mapp
             return candidates[0]
     if not homes:
         _check_service_access()
-        raise Refused(
+        raise SelectionError(
             "cannot select a platform: none exists yet",
-            hint="create one with `hw init DIRECTORY` and start it with `hw up DIRECTORY`",
+            hint="create one with `hw init DIRECTORY` and start it with `hw up DIRECTORY`\n"
+            "to set a secret before the first start, add `--home PLATFORM`",
+            remote_hint="start one with `hw up DIRECTORY`\n"
+            "to set a secret before the first start, add `--home ssh://HOST/PLATFORM` with its `platform:` name",
         )
     listed = [f"  {name_of(home, env)}  ({'running' if home in running else 'stopped'})" for home in homes]
     more = [f"  … and {len(listed) - LISTED_MAX} more: `hw ls`"] if len(listed) > LISTED_MAX else []
-    raise Refused(
+    raise SelectionError(
         "cannot select a platform: several exist",
         hint="\n".join(
             ["change to the directory of its platform.yaml, or select one with --home:", *listed[:LISTED_MAX], *more]
         ),
+        remote_hint="\n".join(["select one with `--home ssh://HOST/PLATFORM`:", *listed]),
     )
 
 
@@ -249,8 +261,10 @@ def check_platform(home: Path, platform: str, *, move: bool = False) -> None:
             f"unset HEADWORKS_HOME or omit --home to use a separate home directory; to rename {current}, remove "
             f"{home}/{Layout.PLATFORM_NAME} first"
         )
-    raise Refused(
-        f"cannot apply the platform {platform} to {home}: this is the home of the platform {current}", hint=hint
+    raise SelectionError(
+        f"cannot apply the platform {platform} to {home}: this is the home of the platform {current}",
+        hint=hint,
+        remote_hint=f"write `platform: {current}`, or start a separate platform with `--home ssh://HOST/{platform}`",
     )
 
 
@@ -298,7 +312,9 @@ def known_homes(env: Mapping[str, str] | None = None) -> list[Path]:
 
 
 def _homes_in(directory: Path) -> list[Path]:
-    return [entry for entry in sorted(directory.iterdir()) if _is_home(entry)] if os.access(directory, os.R_OK) else []
+    """Omits the homes that `hw restore --replace` has set aside."""
+    entries = sorted(directory.iterdir()) if os.access(directory, os.R_OK) else []
+    return [entry for entry in entries if _is_home(entry) and not entry.match(".*.replaced-*")]
 
 
 def _is_home(directory: Path) -> bool:

@@ -41,6 +41,7 @@ from headworks.config.reading.yaml_nodes import (
 from headworks.config.recipes.binding import Binder
 from headworks.config.schema.platform import Application, ConfigFile
 from headworks.config.schema.units import Service
+from headworks.config.schema.upgrade import ReleaseSettings
 from headworks.config.schema.validate import ValidationContext, find_node, report_variable
 from headworks.config.secrets import referenced_secrets
 from headworks.errors import NotFound, Refused
@@ -93,6 +94,24 @@ class LoadedApp:
     def build_secrets(self) -> set[str]:
         """The names of the secrets in `build_env`."""
         return referenced_secrets(self.settings.build_env)
+
+    def release_settings(self, directory: Path) -> dict[str, Any]:
+        """The settings that no spec contains, by key. `directory` is the one that the app was loaded from."""
+        settings = {key: getattr(self.settings, key) for key in (*ReleaseSettings.model_fields, "secrets")}
+        commands = {"build": self.settings.build, "test": self.settings.test}
+        unit_tests = {
+            f"{'stage' if unit.stage else unit.kind}s.{unit.name}.test": self.tests.get(unit.name, ())
+            for unit in self.spec.units.values()
+        }
+
+        def movable(text: str) -> str:
+            return text.replace(str(directory), "${version_dir}")
+
+        for key, lines in (commands | unit_tests).items():
+            settings.pop(key, None)
+            for index, words in enumerate(lines):
+                settings[f"{key}[{index}]" if index else key] = list(map(movable, words))
+        return settings | {"build_env": {name: movable(value) for name, value in self.settings.build_env.items()}}
 
     @property
     def build_inputs(self) -> str:

@@ -1,4 +1,4 @@
-"""The stored form of access grants. Only the system process writes it.
+"""The stored form of access grants. The system process writes it, or `hw access` while the platform is stopped.
 
 `Layout.ACCESS` holds all records. `Layout.CONSOLE_ACCESS` repeats the credentials of `hw console` in the format of
 0.3.0, and is authoritative for them, so that their creation and revocation survive a rollback and the next update.

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from typing import Any
 from urllib.parse import quote
 
 import pytest
 
+from headworks.client.changes import record_change
 from support.cli import Site, site
 from support.console_application import call
 from support.nodes import joined
@@ -90,6 +92,33 @@ def test_a_deployment_has_a_plan() -> None:
         assert warning in here.hw("deploy", "shop").good().err
         assert warning in here.hw("events", "--subject", "orders").good().out
         assert [change["git"]["commit"] for change in changes(here, "shop")] == [head, head]
+
+
+def test_plans_show_the_keys_that_no_unit_has() -> None:
+    with site(in_process=True) as here:
+        here.up()
+        here.write("secrets: {db: generate}\n")
+        assert "secrets to generate: db" in here.hw("plan").good().out
+        here.hw("apply").good()
+        assert "generated_secrets" not in here.hw("plan", "--json").good().json
+        (app := here.folder / "shop").mkdir()
+        text = "app: shop\nbuild: [['true', '${app_dir}']]\ntasks: {job: {command: ['true']}}\n"
+        (app / "app.yaml").write_text(f"{text}shared: [uploads/]\n")
+        here.hw("deploy", "shop").good()
+        (app / "app.yaml").write_text(text)
+        (setting,) = here.hw("deploy", "shop", "--plan", "--json").good().json["settings"]
+        assert (setting["key"], setting["old"], setting["risk"]) == ("apps.shop.shared", "uploads/", "data")
+
+
+def test_a_period_is_listed_completely_and_in_order() -> None:
+    with site(in_process=True) as here:
+        here.up()
+        times = [time.time() - 60 * age for age in range(31)]
+        for at in times:
+            record_change(here.home, "exec", at=at)
+        assert [change["at"] for change in changes(here, "exec", "--since", "1d")] == sorted(times)
+        assert len(changes(here, "--since", "1d", "-n", "30")) == 30
+        assert "only the newest 30" in here.hw("events", "--changes").good().err
 
 
 def test_an_alarm_with_a_secret_key_is_redacted_and_can_be_handled() -> None:

@@ -15,6 +15,8 @@ from headworks.cli.plan_output import plan_lines
 from headworks.cli.text import Display
 from headworks.config import Checks, load, plan
 from headworks.config.deployed_app import PlatformContext, load_app
+from headworks.config.differences.compare import changed_release_settings
+from headworks.config.known_secrets import load_redactor
 from headworks.config.reading.diagnostics import ConfigError
 from headworks.config.schema.describe import json_schema
 from headworks.model.specs import PlatformSpec
@@ -25,13 +27,18 @@ SAME_KEYS = {"AppAlerts": "Alerts", **dict.fromkeys(("Class", "Service", "Task",
 NOT_IN_A_SPEC = {
     "Platform.version": "has only one valid value",
     "Platform.app": "selects the app that is compared",
-    "Platform.secrets": "generates missing secrets, and changes no existing one",
     "Unit.nodes": "is part of a replicated service's definition; see test_setting_changes.py",
-    "Unit.test": "runs before a release is deployed",
-    **dict.fromkeys(
-        (f"Platform.{key}" for key in ("release", "build", "build_env", "test", "shared", "skip_ignored", "keep")),
-        "prepares the files of a release, which the plan shows as `files`",
-    ),
+}
+RELEASE_KEYS = {  # the new value, and the line of `hw deploy --plan`
+    "Platform.release": ("v2", "release: (none) → v2"),
+    "Platform.build": ([["make", "all"]], "build: (none) → make all"),
+    "Platform.build_env": ({"PASSWORD": "hunter2-hunter2"}, "build_env.PASSWORD: (none) → ‹redacted›"),
+    "Platform.test": ([["make", "check"]], "test: (none) → make check"),
+    "Platform.shared": (["uploads/"], "shared: (none) → uploads/"),
+    "Platform.skip_ignored": (False, "skip_ignored: (none) → false"),
+    "Platform.keep": (2, "keep: 3 → 2"),
+    "Platform.secrets": ({"db": "generate"}, "secrets.db: (none) → generate"),
+    "Unit.test": ([["true"]], "services.web.test: (none) → true"),
 }
 APP = yaml.safe_load("""
 vars: {v: a}
@@ -110,6 +117,23 @@ def test_a_changed_key_is_in_the_plan(group: dict[str, Any], key: str, directory
     assert str(matches[0]).partition(": ")[2] in "\n".join(plan_lines(planned, Display(0, None, False, False)))
 
 
+@pytest.mark.parametrize("key", RELEASE_KEYS)
+def test_a_changed_release_setting_is_in_the_plan(key: str, directory: Path) -> None:
+    home = directory.parents[3]
+
+    def settings(change: dict[str, Any]) -> dict[str, Any]:
+        (directory / "app.yaml").write_text(json.dumps(merged(APP | {"app": "shop"}, change)))
+        context = PlatformContext(PlatformSpec("p", {}, {"streams": "embedded"}), str(home))
+        return load_app(directory, context, Checks()).release_settings(directory)
+
+    section, name = key.split(".")
+    value, expected = RELEASE_KEYS[key]
+    change = {"services": {"web": {name: value}}} if section == "Unit" else {name: value}
+    (setting,) = changed_release_settings("shop", settings({}), settings(change), load_redactor(home))
+    assert str(setting) == f"apps.shop.{expected}"
+    assert setting.risk == ("data" if name == "keep" else None)
+
+
 def schema_keys() -> Iterator[tuple[str, bool]]:
     """Each key, and whether it is a section whose own keys are listed too."""
     for schema in (json_schema("platform"), json_schema("app")):
@@ -119,7 +143,10 @@ def schema_keys() -> Iterator[tuple[str, bool]]:
 
 
 def test_every_key_of_the_schema_is_changed() -> None:
-    covered = {f"{group['section']}.{key}" for group in GROUPS for key in group["set"]} | NOT_IN_A_SPEC.keys()
+    covered = {f"{group['section']}.{key}" for group in GROUPS for key in group["set"]} | {
+        *NOT_IN_A_SPEC,
+        *RELEASE_KEYS,
+    }
     places = {part for group in GROUPS for part in group["at"].split(".")}
     keys = dict(schema_keys())
     entered = {key for key, is_section in keys.items() if is_section and key.partition(".")[2] in places}

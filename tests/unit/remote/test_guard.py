@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,9 +16,12 @@ from headworks.cli.main import hw
 from headworks.cli.remote import guard, policy
 from headworks.cli.remote.address import is_local
 from headworks.cli.remote.caller import RemoteCaller
-from headworks.cli.remote.git_access import git_command
+from headworks.cli.remote.git_access import git_command, serve_git
 from headworks.cli.remote.restricted import RestrictedContext
+from headworks.client.grant import GrantHolder
 from headworks.errors import Denied, NotFound, Refused, Unavailable
+from headworks.home import Layout
+from headworks.host.pending_changes import ended_changes
 from headworks.roles import INCLUDED_ROLES
 
 TABLE = Path(__file__).with_name("command_roles.txt")
@@ -103,6 +107,8 @@ def test_the_policy_names_existing_commands_and_parameters() -> None:
         ("viewer", "topic tail shared:logs", Denied),
         ("viewer", "topic tail __consumer_offsets", Denied),
         ("viewer", "topic produce t --csv /missing", Denied),
+        ("operator", "topic redrive raw --skip-undeliverable", Denied),
+        ("operator", "topic reset g logs --to latest", Denied),
         ("operator", "upgrade", Denied),
         ("operator", "upgrade 0.4.0", Denied),
         ("operator", "upgrade shop --installed", Denied),
@@ -145,3 +151,18 @@ def test_git_reaches_only_the_own_repository(tmp_path: Path) -> None:
         git_command(tmp_path, "operator", "shop", "git-upload-pack 'shop'")
     with pytest.raises(NotFound):
         git_command(tmp_path, "admin", "", "git-upload-pack 'shop/../blog'")
+
+
+def test_refused_changes_are_recorded_with_their_subject_and_app(tmp_path: Path) -> None:
+    (tmp_path / Layout.PENDING_CHANGES).mkdir(parents=True)
+    for line in ("topic tail logs", "topic empty raw", "stop web"):
+        outcome(tmp_path, "deployer:shop", line.split())
+    for program in ("git-upload-pack", "git-receive-pack"):
+        with pytest.raises(Denied):
+            serve_git(tmp_path, "", GrantHolder("ann", "deployer", "shop"), f"{program} 'blog'")
+    records = [json.loads(content) for _, content in ended_changes(tmp_path)]
+    assert [(record["action"], *record["subjects"], record["app"]) for record in records] == [
+        ("topic empty", "raw", "shop"),
+        ("stop", "web", "shop"),
+        ("git push", "blog", "shop"),
+    ]

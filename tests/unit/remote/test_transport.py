@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import io
+from pathlib import Path
 
 import pytest
 
 from headworks.cli.remote.address import is_local, parse_address, split_home
+from headworks.cli.remote.client import run_remotely
 from headworks.cli.remote.protocol import WINDOW_FRAMES, FrameLink
 from headworks.errors import Refused
 
@@ -41,3 +43,15 @@ def test_frames() -> None:
 @pytest.mark.parametrize("frames", [OUTPUT * (WINDOW_FRAMES + 1), b"\xff" * 9, b"\0" * 8 + b"\1" + b"7"])
 def test_a_violation_ends_the_connection(frames: bytes) -> None:
     assert not list(FrameLink(io.BytesIO(frames + MESSAGE), -1).messages())
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"), [("kill -9 $$", "interrupted"), ("exit 137", "interrupted"), ("exit 127", "PATH")]
+)
+def test_an_early_exit_of_ssh_is_explained(
+    script: str, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("HEADWORKS_SSH", f"sh -c '{script}' ssh")
+    assert run_remotely("ssh://plant", ["ps"]) == 69
+    assert expected in capsys.readouterr().err

@@ -14,9 +14,11 @@ from headworks.cli.options import output_options
 from headworks.cli.remote.saved_commands import connect, disconnect
 from headworks.cli.text import Display, age, columns
 from headworks.client import ANY_BYTES, CHANGE_S
+from headworks.client.find_home import is_running
 from headworks.client.responses import GivenAccess, GrantList
 from headworks.errors import Unavailable
 from headworks.foundation.durations import duration
+from headworks.home import Layout
 from headworks.roles import INCLUDED_ROLES
 
 
@@ -86,7 +88,7 @@ def add(
 @click.pass_obj
 def ls(cli: CliContext) -> None:
     """List grants with their keys, tokens, links and sessions."""
-    response = cli.client().fetch(GrantList, "GET", "/v1/access", timeout_s=CHANGE_S)
+    response = _request(cli, "GET", "/v1/access")
     cli.show(response, _table, _names)
     _warn(cli, response)
 
@@ -101,12 +103,15 @@ def rm(cli: CliContext, name: str) -> None:
     NAME is a name or an ID from `hw access ls`. Open sessions and commands end immediately. The command fails if a
     server has not confirmed the revocation; that server receives it when it reconnects.
     """
-    response = cli.client().fetch(GrantList, "POST", f"{_path(name)}/revoke", timeout_s=CHANGE_S)
+    response = _request(cli, "POST", f"{_path(name)}/revoke", revoke=name)
     if servers := [server["node"] for server in response["unconfirmed"]]:
         _warn(cli, response)
+        hint = "it is in effect on all other servers, and is retried automatically; check with `hw access ls`"
+        if not is_running(cli.home):
+            hint = "it is in effect only on this server; start the platform, or repeat the command on another server"
         raise Unavailable(
             f"cannot confirm the revocation on {', '.join(servers)}, which may still accept {name}",
-            hint="it is in effect on all other servers, and is retried automatically; check with `hw access ls`",
+            hint=hint,
             code="unconfirmed",
         )
     cli.show(response, lambda *_: [f"revoked {name}"], lambda _: [name])
@@ -135,9 +140,21 @@ def resume(cli: CliContext) -> None:
 
     First remove those that were revoked after the backup was made.
     """
-    response = cli.client().fetch(GrantList, "POST", "/v1/access/resume", timeout_s=CHANGE_S)
+    response = _request(cli, "POST", "/v1/access/resume", resume=True)
     cli.show(response, _table, _names)
     _warn(cli, response)
+
+
+def _request(cli: CliContext, method: str, path: str, *, revoke: str | None = None, resume: bool = False) -> GrantList:
+    """Send a request, or use the files if the platform is stopped."""
+    try:
+        return cli.client().fetch(GrantList, method, path, timeout_s=CHANGE_S)
+    except Unavailable:
+        if is_running(cli.home) or not (cli.home / Layout.RUNTIME).is_dir():
+            raise
+    from headworks.operations.stopped_grants import stored_grants
+
+    return stored_grants(cli.home, revoke=revoke, resume=resume)
 
 
 def _path(name: str) -> str:

@@ -18,6 +18,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import output_options, timeout
 from headworks.client import Answer, Client
+from headworks.client.find_home import SelectionError
 from headworks.client.responses import Apps
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
@@ -110,9 +111,9 @@ def _test_app(cli: CliContext, source: str, units: tuple[str, ...], deployed: bo
     try:
         client = cli.client()
         context = platform_context(client)
-    except (NotFound, Unavailable) as error:
+    except (NotFound, SelectionError, Unavailable) as error:
         if path.is_dir():
-            error.hint = "; ".join(filter(None, (error.hint, "to test without a platform, add `--offline`")))
+            error.hint = "\n".join(filter(None, ("to test without a platform, add `--offline`", error.hint)))
         raise
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     if deployed or not path.exists():

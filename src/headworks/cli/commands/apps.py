@@ -26,6 +26,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import allow_move, output_options, timeout, upgrade_options
 from headworks.cli.text import Display, columns
 from headworks.client import CHANGE_S, Answer, Client
+from headworks.client.grant import as_platform
 from headworks.client.responses import Apps, AppShape, CandidateShape, Releases, ReleaseShape, Request, Upgrade
 from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
@@ -469,9 +470,12 @@ def versions(cli: CliContext) -> None:
         if installed
         else []
     )
+    with as_platform():  # the grant of an app cannot read the platform's status
+        running = running or client.platform()["version"]
     response: Answer = {
-        "schema": "hw.versions/1", "headworks": running or client.platform()["version"], "others": others,
-        "note": note(installed), "command": headworks.__version__, "apps": apps, "plugins": _plugins(cli.home),
+        "schema": "hw.versions/1", "headworks": running, "others": others,
+        "note": "" if cli.is_restricted else note(installed), "command": headworks.__version__, "apps": apps,
+        "plugins": _plugins(cli.home),
     }  # fmt: skip
     cli.show(response, version_table, lambda data: [f"{entry['name']} {entry['release']}" for entry in data["apps"]])
 

@@ -149,7 +149,12 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
         else f"hw apply {arguments} --plan {planned.token}".replace("  ", " ")
     )
     step += " --move" if cli.move else ""
-    footer = [*download_lines(downloads), "", f"run `{step}` to apply this plan"] if has_changes else []
+    advice = f"{'an administrator can ' if cli.is_restricted else ''}run `{step}` to apply this plan"
+    footer = [*download_lines(downloads), "", advice] if has_changes else []
+    secrets = cli.home / Layout.SECRETS
+    if generated := sorted(name for name in loaded.provisioning.secrets if not os.path.lexists(secrets / name)):
+        response["generated_secrets"] = generated
+        footer.insert(0, f"secrets to generate: {', '.join(generated)}")
     cli.show(
         response,
         lambda _, display: [*with_file_lines(cli, plan_lines(planned, display, replicas)), *footer],

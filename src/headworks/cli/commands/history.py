@@ -31,6 +31,7 @@ KIND_COLOURS = (
     ("Ended", "yellow"),
     ("Ready", "green"),
 )
+CHANGES_MAX = 10_000  # the limit of the API
 WAIT_S = 25.0
 RETRY_DELAY_S = 2.0  # retry delay after a node failed to respond
 STATUS_COLOURS = {"waiting": "yellow", "open": "yellow", "done": "green", "failed": "red"}
@@ -81,7 +82,13 @@ def events(cli: CliContext, /, name: str | None, follow: bool, limit: int, since
     if of_changes:  # the kinds keep a node with an older version from returning all its events
         query |= {"changes": 1, "kind": list(kinds or ("Changed", "ChangeFailed")), "by": list(options["by"])}
         query["subject"] = [*options["subject"], *([name] if name else [])]
+    has_limit = click.get_current_context().get_parameter_source("limit") is not click.core.ParameterSource.DEFAULT
+    if of_changes and since and not has_limit:
+        limit = CHANGES_MAX
     response = client.events(limit=limit, **query)
+    if (of_changes or since) and not has_limit and len(response["events"]) == limit:
+        advice = "narrow the search" if limit == CHANGES_MAX else "use -n"
+        cli.message(f"showing only the newest {limit:,} entries; {advice} to see older ones", "yellow")
     if response.get("more"):
         cli.message("only recent history was searched; older events may exist")
     if not follow:

@@ -14,7 +14,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
-from headworks.errors import Error
+from headworks.errors import Error, NotFound
 from headworks.home import Layout
 from headworks.operations.plugin_packages import (
     DIGEST_DIGITS,
@@ -64,7 +64,11 @@ def remove_plugin(cli: CliContext, name: str) -> None:
     """
     installed, directory = plugins.installed(cli.home), cli.home / Layout.PLUGINS / plugins.package_name(name)
     if "/" in name or not name or not directory.is_dir():
-        directory = plugins.find(cli.home, name).folder
+        try:
+            directory = plugins.find(cli.home, name).folder
+        except NotFound as error:
+            error.hint = "list the installed plugins with `hw plugin ls`"
+            raise
     response = plugins_response([entry for entry in installed if entry.folder == directory])
     remove_package(directory)
     cli.show(response, lambda data, _: [f"removed {directory.name}: {', '.join(_names(data)) or 'no plugins'}"], _names)

@@ -7,7 +7,7 @@ command starts the embedded broker. The implementation is in `cli/topics/`, whic
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +16,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import home_option, output_options
 from headworks.client import Answer
+from headworks.client.grant import as_platform
 from headworks.client.responses import AcknowledgedIncidents, Stages, Topics
 from headworks.errors import Error, NotFound, Refused
 from headworks.foundation.sizes import pluralize
@@ -276,7 +277,9 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
     from headworks.cli.topics.manage import reset_group, reset_view
 
     name = _own_name(cli, name)
-    with connected(cli.client()) as (cluster, _):
+    with ExitStack() as stack:
+        with as_platform():  # an operator may move offsets, but not start the broker
+            cluster, _ = stack.enter_context(connected(cli.client()))
         response = reset_group(cluster, target, cli.client() if yes else None, group=group, name=name)
     cli.show(response, reset_view)
     if all(partition["from"] is None for partition in response["partitions"]):

@@ -13,8 +13,11 @@ from headworks.cli.text import Display
 from headworks.client import CHANGE_S, Answer
 from headworks.client.grant import as_platform
 from headworks.config import Checks
-from headworks.config.deployed_app import app_name
-from headworks.errors import Refused
+from headworks.config.deployed_app import PlatformContext, app_name, load_app
+from headworks.config.differences.compare import changed_release_settings
+from headworks.config.known_secrets import redactor_for_plan
+from headworks.errors import Error, Refused
+from headworks.host.releases.folders import AppFolder
 from headworks.operations.releases.deployment import platform_context
 from headworks.operations.releases.installations import with_variables
 from headworks.operations.releases.preparation import Source, load_shown
@@ -31,11 +34,29 @@ def show_app_plan(cli: CliContext, source: Source) -> None:
     with as_platform():  # a deployer may not read the platform's configuration
         context = platform_context(client)
         installation = continued(context.find_installation(app), app, declared, may_create=True)
+    old_context = replace(context, installation=None if installation.is_plain else installation)
     installation = with_variables(installation, source.variables)
     context = replace(context, installation=None if installation.is_plain else installation)
     loaded = load_shown(source.path.resolve(), source.shown, context, Checks(environment=dict(os.environ)))
     response = client.call("POST", f"/v1/apps/{app}/plan", msgspec.to_builtins(loaded.spec), timeout_s=CHANGE_S)
+    try:
+        old = _deployed_settings(cli, app, response["release"], old_context)
+    except Error:
+        cli.message(
+            "cannot load the current release's app.yaml, so its build and test settings appear as new", "yellow"
+        )
+        old = {}
+    redactor = redactor_for_plan(cli.home, context.platform, loaded.spec)
+    changes = changed_release_settings(app, old, loaded.release_settings(source.path.resolve()), redactor)
+    response["settings"] += msgspec.to_builtins(list(changes))
     cli.show(response, _plan_lines, lambda data: [setting["key"] for setting in data["settings"]])
+
+
+def _deployed_settings(cli: CliContext, app: str, release: str, context: PlatformContext) -> Answer:
+    if not release:
+        return {}
+    directory = (AppFolder(cli.home, app).versions / release).resolve()
+    return load_app(directory, context, Checks(environment=dict(os.environ))).release_settings(directory)
 
 
 def _plan_lines(response: Answer, display: Display) -> list[str]:

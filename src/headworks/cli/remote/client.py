@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 PROGRAM = 'env PATH="$PATH:$HOME/.local/bin:/usr/local/bin" hw'  # a non-interactive shell reads no profile
 SSH_OPTIONS = ("-T", "-oServerAliveInterval=15", "-oRemoteCommand=none", "-oClearAllForwardings=yes")
 SSH_FAILED = 255
+SIGNALLED = 128  # a wrapper of ssh exits with this plus the number of the signal
 BANNER_LINES_MAX = 1000
 
 
@@ -66,6 +67,9 @@ def _run(address: SshAddress, arguments: list[str]) -> int:
     if status == SSH_FAILED:
         hint = "check the address, and that your key has an account or a valid grant there"
         raise Unavailable(f"cannot connect to {address.destination} over SSH", hint=hint, unsent=True)
+    if status < 0 or status > SIGNALLED or status == Exit.TIMEOUT:
+        message = f"cannot connect to {address.destination}: ssh was interrupted"
+        raise Unavailable(message, hint="check `hw status`, and try again", unsent=True)
     hint = "the server needs a version with remote operation; if it is not on PATH, add ?hw=PATH to the address"
     raise Unavailable(f"cannot start hw on {address.destination}", hint=hint, unsent=True)
 

@@ -42,7 +42,12 @@ def serve_git(home: Path, credential: str, identity: grant.GrantHolder, requeste
     try:
         command = git_command(home, identity.role, identity.app, requested)
     except Denied as error:
-        record_change(home, "ssh", outcome="refused", error=error.message, by=identity.name)
+        if not requested.startswith("git-upload-pack "):  # a fetch is no change
+            push = re.fullmatch(r"git-receive-pack '([^']+)'", requested)
+            action, subjects = ("git push", [push[1]]) if push else ("ssh", [])
+            record_change(
+                home, action, subjects, outcome="refused", error=error.message, by=identity.name, app=identity.app
+            )
         raise
     process = subprocess.Popen(command, env={**os.environ, CREDENTIAL_VARIABLE: credential}, start_new_session=True)
 

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import copy
 import os
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import click
@@ -18,11 +19,12 @@ import click
 from headworks import deprecations
 from headworks.cli.context import CliContext
 from headworks.cli.main import Commands, hw
+from headworks.cli.recorded_commands import READ_ONLY, subjects_of
 from headworks.cli.remote import policy
 from headworks.cli.remote.caller import RemoteCaller
-from headworks.client.find_home import find_home
+from headworks.client.find_home import SelectionError, find_home
 from headworks.client.grant import as_platform
-from headworks.errors import Denied, Error, Refused
+from headworks.errors import Conflict, Denied, Error, Refused
 from headworks.host.accounts import user_of
 from headworks.model.limits import NAME
 from headworks.roles import name_in_app, outside_app
@@ -65,18 +67,39 @@ class GuardedCommands(Commands):
                 raise Denied("cannot select another platform: your grant is valid only for its own")
             authorize(command, name, values, caller.role, caller.app)
         except Denied as error:
-            from headworks.client.changes import record_change
-
             assert caller.home is not None
-            record_change(caller.home, name, outcome="refused", error=error.message, by=caller.name)
+            _record_refusal(caller.home, caller, name, values, error)
             raise
         _share_scratch(cli, caller)
         if policy.reads_stdin(name, values):
             caller.forward_stdin()
         else:
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-        with _prepared(cli, caller, command, name, values):
+        with _remote_hints(), ExitStack() as stack:
+            try:
+                stack.enter_context(_prepared(cli, caller, command, name, values))
+            except Conflict as error:
+                _record_refusal(cli.home, caller, name, values, error)
+                raise
             return _remote_variant(cli, caller, name, command.callback)(**values)
+
+
+@contextmanager
+def _remote_hints() -> Iterator[None]:
+    try:
+        yield
+    except SelectionError as error:
+        error.hint = error.remote_hint
+        raise
+
+
+def _record_refusal(home: Path, caller: RemoteCaller, name: str, values: dict[str, Any], error: Error) -> None:
+    """Record a change that never reaches the API."""
+    from headworks.client.changes import record_change
+
+    if name not in READ_ONLY:
+        subjects = [word.partition("=")[0] for word in subjects_of(values)]  # a user may type `secret set NAME=VALUE`
+        record_change(home, name, subjects, outcome="refused", error=error.message, by=caller.name, app=caller.app)
 
 
 def authorize(command: click.Command, name: str, values: dict[str, Any], role: str, app: str) -> None:
@@ -87,7 +110,7 @@ def authorize(command: click.Command, name: str, values: dict[str, Any], role: s
             _check_parameter(name, parameter, values, role)
     if role == "admin":
         return
-    if name == "topic tail":
+    if name in ("topic tail", "topic redrive", "topic reset"):
         policy.check_topic(values["name"])
     if app:
         _limit_to_app(name, values, app)

@@ -26,11 +26,11 @@ def _rules(commands: str, *roles: str, in_app: bool = False) -> dict[str, Comman
 
 
 RULES = {
-    **_rules("ps, logs, why, status, events, requests, releases, app ls", "viewer", in_app=True),
+    **_rules("ps, logs, why, status, events, requests, releases, versions, app ls", "viewer", in_app=True),
     **_rules("health, next, console, query, topic ls, topic lag, topic tail, values ls, values get", "viewer"),
-    **_rules("alert ls, alert history, alert silences, node ls, service ls, volume ls", "viewer"),
+    **_rules("alert ls, alert history, alert silences, node ls, service ls, volume ls, topic describe", "viewer"),
     **_rules("alert ack, alert silence, alert unsilence", "responder"),
-    **_rules("alert retire", "operator"),
+    **_rules("alert retire, topic redrive, topic reset", "operator"),
     **_rules("start, stop, reload, hold, unhold, pause, resume, cancel", "operator", in_app=True),
     **_rules("restart, run, rollback, upgrade", "operator", "deployer", in_app=True),
     **_rules("deploy, secret ls, secret rm, secret set, secret sync", "deployer", in_app=True),
@@ -43,18 +43,19 @@ RULES = {
     **_rules("app rebuild, app rm, app set, app start, app stop, plugin add, plugin ls, plugin rm", "admin"),
     **_rules("service clone, service exec, service export, service import, service recover", "admin"),
     **_rules("service replace, service rm, service upgrade", "admin"),
-    **_rules("topic ack, topic describe, topic empty, topic forget, topic limits, topic migrate", "admin"),
-    **_rules("topic produce, topic redrive, topic repair, topic replicas, topic reset, topic rm", "admin"),
+    **_rules("topic ack, topic empty, topic forget, topic limits, topic migrate", "admin"),
+    **_rules("topic produce, topic repair, topic replicas, topic rm", "admin"),
     **_rules("stage ack, stage recompute, stage replay, stage try, values set, values watch", "admin"),
     **_rules("store get, store host, store ls, store move, store put, store recover, store rm, store watch", "admin"),
     **_rules("node accept, node address, node drain, node invite, node join, node label, node rm", "admin"),
     **_rules("node show, node status, node topics, machine check, machine repair", "admin"),
     **_rules("alert test, metrics, doctor, debug state, debug system, backup, disk, archive", "admin"),
-    **_rules("keep archive, keep release, keep run, install-service, install-nginx, self-update, versions", "admin"),
+    **_rules("keep archive, keep release, keep run, install-service, install-nginx, self-update", "admin"),
 }
 # The following tables have the names of click parameters.
 ADMIN_PARAMETERS = {
     "topic tail": ("group", "converted"),  # these commit offsets and run code
+    "topic redrive": ("skip_undeliverable",),  # this discards records
     "upgrade": ("installed",),
 }
 SERVER_PARAMETERS = {"metrics": ("listen",), "stage try": ("edited", "compare", "save"), "up": ("foreground",)}
@@ -68,7 +69,7 @@ SENT_PATHS = {
 STDOUT_PATHS = ("backup", "service export")  # these accept `-`
 STDIN_COMMANDS = ("exec", "service exec", "session", "top", "secret set", "secret sync")
 # These read the configuration or start the broker, which the API permits only to administrators.
-PRIVILEGED_READERS = ("plan", "query", "topic ls", "topic lag", "topic tail")
+PRIVILEGED_READERS = ("plan", "query", "topic ls", "topic lag", "topic tail", "topic describe", "topic redrive")
 INTERNAL_TOPICS = ("logs", "events", "store.changes")  # they are not redacted
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterator, Mapping
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -77,6 +78,20 @@ def changed_definition(old: Definition | None, new: Definition, redactor: Redact
     before = _declared_values(old) if old and not old.removed else {}
     changes = _compare(section, unit, before, _declared_values(new), redactor)
     return [change if before else replace(change, risk=None, warning="") for change in changes]
+
+
+def changed_release_settings(
+    app: str, old: Mapping[str, Any], new: Mapping[str, Any], redactor: Redactor
+) -> Iterator[SettingChange]:
+    """The differences between two results of `LoadedApp.release_settings`. `old` is empty for a new app."""
+    section = f"apps.{app}"
+    warnings = {}
+    if set(old.get("shared", ())) - set(new["shared"]):
+        warnings[f"{section}.shared"] = "a path no longer persists across releases"
+    if old.get("keep", 0) > new["keep"]:
+        warnings[f"{section}.keep"] = "deletes the oldest releases"
+    for change in _compare(section, app, mapping_values(old), mapping_values(new), redactor):
+        yield replace(change, risk="data", warning=warnings[change.key]) if change.key in warnings else change
 
 
 def _declared_values(definition: Definition) -> Values:

@@ -81,7 +81,8 @@ class OwnGrant(Struct, frozen=True):
     schema: str = "hw.access.self/1"
 
 
-def _shapes(registry: GrantRegistry, grants: Sequence[AccessGrant]) -> list[GrantShape]:
+def grant_shapes(registry: GrantRegistry, grants: Sequence[AccessGrant]) -> list[GrantShape]:
+    """Describe grants and their credentials, without secrets."""
     by_grant = dict[str, list[CredentialShape]]()
     for credential in registry.credentials():
         shape = CredentialShape(
@@ -113,7 +114,7 @@ async def list_grants(context: ApiContext, http: Http) -> GrantList:
     """List the grants and credentials of all servers, without secrets."""
     unconfirmed = await context.access.synchronize()
     registry = context.access.registry
-    return GrantList(_shapes(registry, registry.grants()), unconfirmed)
+    return GrantList(grant_shapes(registry, registry.grants()), unconfirmed)
 
 
 @endpoint("GET", "/v1/access/self", role="viewer")
@@ -147,7 +148,7 @@ async def add_grant(context: ApiContext, http: Http) -> GrantList:
         if grant is not None:
             access.registry.revoke([grant])
         raise Unavailable(f"cannot install the SSH key: {error}", hint="the grant was not added") from None
-    return GrantList(_shapes(access.registry, [grant]), await access.synchronize(), token)
+    return GrantList(grant_shapes(access.registry, [grant]), await access.synchronize(), token)
 
 
 @endpoint("POST", "/v1/access/{name}/revoke", role="admin", admin_console=True)

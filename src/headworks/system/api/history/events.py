@@ -150,7 +150,10 @@ async def _changes(context: ApiContext, http: Http) -> Events:
         if entries:
             is_full = after is not None and len(entries) == limit
             newest = entries[-1].seq if is_full else max(newest, entries[-1].seq)
-        return Events([event_shape(entry) for entry in entries], newest)
+        shapes = [event_shape(entry) for entry in entries]
+        if after is None:  # a failure is appended when it is noticed, which may be after later changes
+            shapes.sort(key=attrgetter("at"))
+        return Events(shapes, newest)
 
     await catch_up(context)
     poll = partial(asyncio.to_thread, read)

@@ -153,6 +153,9 @@ class _Call:
         details = {name: self._words(name) for name in self._description.details.split()}
         record.details = " ".join(f"{name}={','.join(words)}" for name, words in details.items() if words)
         record.action = "".join(self._words("verb")) or record.action
+        if self._declared.path == "/v1/console/access" and not record.subjects:
+            record.action = "console link"
+            record.details = ""  # the link has the caller's role, not the requested one
         record.app = (self._grant and self._grant.app) or path.get("app", "")
         if self._grant is None and not record.account:
             attribute(record, Origin("".join(self._words("by"))))
