@@ -52,7 +52,7 @@ UNSYNCED = {
         "stage/positions/parquet_slots.py:swap_claim",
         "streams/log/journal.py:_lock_directory", "streams/log/log.py:open", "*/redo_replay.py:recover",
         "operations/topics/migration.py:_paused",
-        "operations/offsite/shipping.py:locked",
+        "operations/offsite/shipping.py:locked", "operations/stopped_grants.py:_kept_stopped",
     ),
     "logs and histories, which may lose their newest lines": (
         "cli/session_prompt.py:prompt", "host/output/files.py:prepare", "host/releases/build_commands.py:*",
