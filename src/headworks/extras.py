@@ -8,7 +8,10 @@ import re
 import shlex
 import sys
 from importlib.util import find_spec
+from pathlib import Path
 from typing import NamedTuple
+
+from headworks.home import Layout
 
 OWNED_FILE = "headworks-environment.json"  # in the prefix: {"wheels": DIRECTORY, "constraints": FILE}, or nulls
 OPT_OUT = "HEADWORKS_INSTALL_EXTRAS"
@@ -36,6 +39,12 @@ def is_installed(extra: str) -> bool:
     return all(find_spec(module) for module in MODULES[extra])
 
 
+def is_installed_for_units(extra: str, home: Path) -> bool:
+    """Whether the `python` of a platform's units has an extra of its own, as earlier hints advised."""
+    packages = home / Layout.UNIT_PYTHON / f"lib/python3.{sys.version_info.minor}/site-packages"
+    return all((packages / module).exists() for module in MODULES[extra])
+
+
 def is_available(extra: str) -> bool:
     """Whether an extra is installed, or will be when a configuration that needs it is applied."""
     return is_installed(extra) or can_install()
@@ -50,6 +59,11 @@ class OwnedEnvironment(NamedTuple):
     """An environment that `./hw`, `boot.sh`, a bundle or `hw self-update` has created."""
 
     pip_options: list[str]
+
+    @property
+    def has_wheels(self) -> bool:
+        """Whether it needs no package index."""
+        return "--no-index" in self.pip_options
 
 
 def owned_environment(prefix: str) -> OwnedEnvironment | None:

@@ -24,6 +24,7 @@ BROKER = (
     "foundation/disk_space.py",
     "foundation/durations.py",
     "errors.py",
+    "extras.py",
     "foundation/files.py",
     "home.py",
     "names.py",

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import importlib
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Collection
@@ -34,7 +35,7 @@ _FIND_MISSING = (
 
 
 def install_extras(report: Reporter, home: Path, needed: Collection[str]) -> None:
-    """Raises Refused if an installation fails, unless the extras are `TOLERATED`. Idempotent."""
+    """Raises Refused if an installation fails, except that of `TOLERATED` extras from an index. Idempotent."""
     pythons = {_prefix(python): python for python in (_platform_python(home), sys.executable)}
     for prefix, python in pythons.items() if needed else ():
         environment = extras.owned_environment(prefix)
@@ -44,16 +45,17 @@ def install_extras(report: Reporter, home: Path, needed: Collection[str]) -> Non
             missing = _incomplete(python, needed)  # a concurrent command may have installed them
             try:
                 if missing:
-                    report(f"installing the {_phrase(missing)}")
+                    report(f"installing the {_phrase(missing)}" + (f" into {prefix}" if len(pythons) > 1 else ""))
                     _install(python, environment, missing, home)
             except Error as error:
-                if not TOLERATED.issuperset(missing):
+                if environment.has_wheels or not TOLERATED.issuperset(missing):
                     raise
                 report(f"{error.message}\n{error.hint}", "yellow")
 
 
 def require_extras(report: Reporter, home: Path, needed: Collection[str], python: str) -> None:
     """Refuse an update to an interpreter that lacks one of these extras and cannot get it."""
+    needed = [extra for extra in needed if not extras.is_installed_for_units(extra, home)]
     install_extras(report, home, needed)
     if missing := _missing(python, needed):
         message = f"cannot update: the configuration needs the {_phrase(missing)}, which this installation lacks"
@@ -108,6 +110,7 @@ def _install(python: str, environment: extras.OwnedEnvironment, missing: Collect
         (prefix / f"installing-{extra}").touch()
     if not any(prefix.glob("lib/*/site-packages/pip")):  # uv has filled the environment
         subprocess.run([python, "-I", "-m", "ensurepip"], capture_output=True, check=False)
+    before = set(prefix.glob("lib/*/site-packages/*"))
     try:
         done = subprocess.run(
             command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", env=env, cwd="/",
@@ -117,11 +120,22 @@ def _install(python: str, environment: extras.OwnedEnvironment, missing: Collect
     except subprocess.TimeoutExpired:
         has_failed, output = True, ["pip did not finish within 30 minutes"]
     if has_failed:
+        _remove_additions(prefix, before)
         hint = "\n".join([*output[-OUTPUT_LINES:], f"to retry by hand: {extras.install_command(names, python)}"])
         raise Refused(f"cannot install the {_phrase(missing)}", hint=hint, code="missing_package")
     sync_file_system(prefix)
     for extra in missing:
         (prefix / f"installing-{extra}").replace(prefix / f"installed-{extra}")
+
+
+def _remove_additions(prefix: Path, before: set[Path]) -> None:
+    """A partial package looks installed, and may fill the disk. If pip has replaced a package, everything stays."""
+    after = set(prefix.glob("lib/*/site-packages/*"))
+    for path in after - before if before <= after else ():
+        if path.is_dir():
+            shutil.rmtree(path, ignore_errors=True)
+        else:
+            path.unlink()
 
 
 def _phrase(names: Collection[str]) -> str:

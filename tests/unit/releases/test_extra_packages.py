@@ -19,6 +19,7 @@ from headworks.config.needed_extras import platform_extras
 from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.operations.extra_packages import install_extras, require_extras
+from headworks.system.health.sources.missing_extras import extra_conditions
 from support.wheels import tiny_wheel
 
 
@@ -50,14 +51,34 @@ def test_the_locked_version_is_installed_once_even_after_an_incomplete_attempt(p
     add_wheels(prefix)
     for _ in range(2):
         install_extras(messages.append, tmp_path, ["mqtt"])
-    assert messages == ["installing the extra `mqtt`"] * 2
+    assert messages == [f"installing the extra `mqtt` into {prefix}"] * 2
     assert list(prefix.glob("lib/*/site-packages/paho_mqtt-2.1.dist-info")) and (prefix / "installed-mqtt").exists()
 
 
-def test_an_extra_that_released_versions_did_not_require_only_warns(prefix, tmp_path):
+def test_an_extra_that_released_versions_did_not_require_only_warns(prefix, tmp_path, monkeypatch):
+    (prefix / extras.OWNED_FILE).write_text("{}")
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
     messages = []
     install_extras(lambda text, *_: messages.append(text), tmp_path, ["redis"])
     assert messages[-1].startswith("cannot install the extra `redis`")
+
+
+def test_a_failed_installation_from_a_bundle_is_refused_and_removed(prefix, tmp_path):
+    tiny_wheel(prefix / "wheels", "redis", "9", {"partial.py": ""})
+    with pytest.raises(Refused, match="cannot install"):
+        install_extras(print, tmp_path, ["redis"])
+    assert [path.name for path in prefix.glob("lib/*/site-packages/*")] == ["pip"]
+
+
+def test_a_removed_extra_is_a_fault_unless_the_units_have_it(tmp_path, monkeypatch):
+    stage = "topics: {t: {}}\nstages: {a: {from: 'mqtt://h/#', to: t}}"
+    (tmp_path / "platform.yaml").write_text(f"version: 1\nplatform: test\n{stage}\n")
+    spec = load(tmp_path).spec
+    assert not list(extra_conditions(tmp_path, spec))
+    monkeypatch.setitem(sys.modules, "paho", None)
+    assert [condition.id for condition in extra_conditions(tmp_path, spec)] == ["extra:mqtt"]
+    (tmp_path / Layout.UNIT_PYTHON / f"lib/python3.{sys.version_info.minor}/site-packages/paho").mkdir(parents=True)
+    assert not list(extra_conditions(tmp_path, spec))
 
 
 def test_an_update_is_refused_until_the_user_has_followed_its_hint(prefix, tmp_path, monkeypatch):

@@ -32,6 +32,7 @@ from headworks.system.health.platform import BOOT
 from headworks.system.health.sources import nodes, rules, stages
 from headworks.system.health.sources.dead_letters import DeadLetterConditions
 from headworks.system.health.sources.logged_incidents import LoggedIncidents
+from headworks.system.health.sources.missing_extras import extra_conditions
 from headworks.system.health.sources.rollbacks import rollback_conditions
 from headworks.system.health.sources.units import UnitConditions
 from headworks.system.journals.damage_scan import DamageScan
@@ -174,6 +175,7 @@ class ConditionSurvey:
             "backups": lambda: data_conditions(home, units, now),
             "off-site-backups": lambda: offsite_conditions(home, offsite, timeline_of(home).now()) if offsite else (),
             "certificates": lambda: certificate_conditions(home, spec, now),
+            "extras": lambda: extra_conditions(home, spec),
             "procedures": lambda: procedure_conditions(home),
             "rollbacks": lambda: rollback_conditions(context.home, state),
         }

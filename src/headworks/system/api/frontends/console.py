@@ -6,7 +6,7 @@ The console process resolves cookies and tokens through these endpoints, so it n
 from __future__ import annotations
 
 import asyncio
-from typing import Literal
+from typing import Literal, cast
 
 import msgspec
 
@@ -14,7 +14,7 @@ from headworks.errors import Denied, NotFound, Refused, Unavailable
 from headworks.foundation.redact import digest_of
 from headworks.model.changes import ChangeRecord
 from headworks.model.grants import SHORT_ID_CHARS, AccessGrant, Credential, role_of
-from headworks.roles import grant_ended
+from headworks.roles import Role, grant_ended
 from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -44,7 +44,7 @@ class Access(msgspec.Struct, frozen=True):
     """A token or a session. `until_at` is 0 if it does not expire."""
 
     name: str
-    role: str
+    role: Role
     kind: str
     since_at: float
     until_at: float
@@ -81,7 +81,9 @@ def _state(context: ApiContext, problem: str) -> ConsoleState:
 
 
 def _shape(grant: AccessGrant, credential: Credential) -> Access:
-    return Access(grant.name, role_of(grant, credential), credential.kind, credential.since_at, credential.until_at)
+    return Access(
+        grant.name, cast(Role, role_of(grant, credential)), credential.kind, credential.since_at, credential.until_at
+    )
 
 
 def _given(context: ApiContext, secret: str, url: str = "") -> GivenAccess:
