@@ -38,11 +38,19 @@ def file_fields(cli: CliContext) -> Answer:
 def with_file_lines(cli: CliContext, plan: list[str]) -> list[str]:
     """Add the changed files to the text of a plan."""
     files = file_fields(cli).get("files")
-    if not files:
+    if not files or cli.working_copy is None:
         return plan
     return [
         *(line.replace("nothing to change", "no settings change") for line in plan),
         "files (a running service keeps its old code until it restarts):",
         *(f"  {entry['step']}  {entry['file']}" for entry in files[:FILES_SHOWN_MAX]),
         *([f"  and {len(files) - FILES_SHOWN_MAX} more"] if len(files) > FILES_SHOWN_MAX else []),
+        *(f"DATA AT RISK: replaces {name}, which was written on the server" for name in cli.working_copy.at_risk),
     ]
+
+
+def next_step(cli: CliContext, command: str) -> str:
+    """The last line of a plan that has changes."""
+    if cli.working_copy and cli.working_copy.obstacle:
+        return f"this plan cannot be applied, because {cli.working_copy.obstacle}"
+    return f"{'an administrator can ' if cli.is_restricted else ''}run `{command}` to apply this plan"

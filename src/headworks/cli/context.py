@@ -45,6 +45,8 @@ class SentConfig(Protocol):
 
     author: str
     steps: dict[str, str]
+    at_risk: list[str]
+    obstacle: str
     typed: tuple[str | None, tuple[str, ...]]
 
     def load(self) -> Loaded: ...

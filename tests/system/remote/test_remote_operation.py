@@ -192,6 +192,40 @@ def test_deployers_share_one_app(team: Team) -> None:
         assert result.code in (0, 4) and "pump" not in result.out + result.err, (line, result)
     own = "restart web, restart --all, secret set own, secret rm own, upgrade blog --wait, rollback blog"
     assert failures(bob, own) == {}
+    bob.write("app.yaml", APP % ("blog", "bad"))
+    bob.hw("deploy", ".", "--overwrite").good()
+    bea.hw("rollback", "blog", "--wait").good()
+    assert "was rolled back" in bob.hw("deploy", ".").err
+    bob.hw("deploy", ".", "--overwrite").good()
+
+
+@pytest.mark.nightly
+def test_rollback_and_restore_keep_the_files_of_units() -> None:
+    with remote_team() as team:
+        ann, server = team.admin, team.site.home / "config"
+        platform = PLATFORM.replace("${secret:key}", "none")
+        ann.write("platform.yaml", platform)
+        ann.write("pump.sh", PUMP)
+        ann.hw("up", "--wait").good()
+        (ann.folder / "pump.sh").rename(ann.folder / "new.sh")
+        ann.write("platform.yaml", platform.replace("pump.sh", "new.sh"))
+        assert "remove  pump.sh" in ann.hw("apply").good().out
+        ann.hw("rollback", "main").good()
+        assert (server / "pump.sh").read_text() == PUMP
+        assert "cannot be applied, because this version was rolled back" in ann.hw("plan").good().out
+        assert ann.hw("apply").code == 7
+        ann.hw("down").good()
+        assert ann.hw("up", ".", "-d").code == 7
+        ann.hw("up", ".", "--overwrite", "--wait").good()
+        assert not (server / "pump.sh").exists()
+
+        backup = str(team.site.root / "backup.tar")
+        team.site.hw("backup", backup).good()
+        team.site.hw("restore", backup, "--replace").good()
+        assert (server / "written.txt").exists()
+        server.rename(team.site.root / "lost")
+        team.site.hw("restore", backup, "--replace").good()
+        assert (server / "new.sh").read_text() == PUMP
 
 
 @pytest.mark.nightly

@@ -7,20 +7,25 @@ import os
 import shutil
 import signal
 import socket
+import sqlite3
 import subprocess
+import tarfile
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from headworks.cli.context import CliContext
-from headworks.cli.remote import checkout
+from headworks.cli.remote import checkout, relocation
 from headworks.cli.remote.caller import RemoteCaller
+from headworks.cli.remote.live_data import LiveData
 from headworks.cli.remote.protocol import in_thread
 from headworks.cli.remote.working_copy import UploadedConfig, receive_config
 from headworks.config import Checks, ConfigError, load, render
 from headworks.errors import Conflict, Refused
+from headworks.host import replaced_files
 from headworks.operations.applied_files import note_files
 
 HEAD = "version: 1\nplatform: test\n"
@@ -53,6 +58,7 @@ class Plant:
         self.root, self.home, self.live, self.ann = root, root / "home", root / "srv/live", root / "ann"
         for directory in (self.home / "runtime", self.live, self.ann):
             directory.mkdir(parents=True)
+        self.move = False
         git(self.ann, "init", "-q")
         for directory in (self.live, self.ann):
             (directory / "run.sh").write_text("old")
@@ -78,6 +84,7 @@ class Plant:
         scratch, cli = Path(tempfile.mkdtemp(dir=self.root)), CliContext()
         (scratch / "files").mkdir()
         cli.home_given, cli.overwrite = str(self.home), overwrite
+        cli.move = self.move
         with ours:
             caller = RemoteCaller(directory.name, role, "", None, scratch, ours)
             receive_config(cli, caller, command, {"path": str(directory), "more": ()})
@@ -124,6 +131,141 @@ def test_only_files_that_were_sent_and_not_modified_are_removed(plant: Plant) ->
     assert (plant.live / "counter").read_text() == "written by a unit"
 
 
+def test_ignored_and_preexisting_files_are_not_removed(plant: Plant) -> None:
+    (plant.ann / ".env").write_text("A=1")
+    edit(plant.ann, 1)
+    plant.apply(plant.ann)
+    git(plant.ann, "rm", "-q", ".env", "run.sh")
+    (plant.ann / ".gitignore").write_text(".env")
+    for number in (2, 3):
+        edit(plant.ann, number)
+        plant.apply(plant.clone())
+        assert (plant.live / ".env").exists() and (plant.live / "run.sh").exists()
+
+
+def test_an_open_database_is_never_changed(plant: Plant) -> None:
+    with closing(sqlite3.connect(plant.ann / "data.db")) as seed:
+        seed.executescript("pragma journal_mode=wal; create table t(n)")
+    edit(plant.ann, 1)
+    plant.apply(plant.ann)
+    with closing(sqlite3.connect(plant.live / "data.db")) as live:
+        live.executescript("insert into t values (1)")
+        (plant.ann / "data.db").unlink()
+        assert plant.send(plant.ann).steps == {}
+    for name in ("data.db", "data.db-wal"):
+        (plant.ann / name).write_text("stray")
+    assert plant.send(plant.ann, overwrite=True).steps == {}
+
+
+def test_the_files_of_stages_are_data(plant: Plant) -> None:
+    stages = "{s: {from: a, to: 'sqlite:${file}?table=t'}, p: {from: a, to: 'parquet:out/'}}"
+    (plant.live / "platform.yaml").write_text(f"{HEAD}vars: {{file: a.db}}\ntopics: {{a: {{}}}}\nstages: {stages}")
+    (plant.live / "a.db").touch()
+    data = LiveData(plant.live / "home", plant.live, load(plant.live).spec.units.values())
+    names = ["run.sh", "a.db", "out/day/1.parquet", "home/secrets/key"]
+    assert [name for name in names if data.includes(name, is_ours=True)] == names[1:]
+
+
+def test_overwritten_output_is_flagged_and_archived(plant: Plant) -> None:
+    (plant.live / "count").write_text("41")
+    (plant.ann / "count").write_text("0")
+    edit(plant.ann, 1)
+    assert plant.send(plant.ann, overwrite=True).at_risk == ["count"]
+    plant.apply(plant.ann, overwrite=True)
+    with tarfile.open(next(plant.home.glob("runtime/remote/replaced/*"))) as archive:
+        assert (saved := archive.extractfile("count")) and saved.read() == b"41"
+
+
+def test_archives_expire_unless_a_rollback_needs_them(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replaced_files, "ARCHIVES_MAX", 1)
+    monkeypatch.setattr(replaced_files, "CONFIGS_MAX", 4)
+    (plant.ann / "job").touch(0o700)
+    edit(plant.ann, 1)
+    plant.apply(plant.ann)
+    digest = load(plant.live).spec.digest
+    (plant.ann / "job").unlink()
+    for number in (2, 3, 4):
+        edit(plant.ann, number)
+        plant.apply(plant.ann)
+    assert len(list(plant.home.glob("runtime/remote/replaced/*"))) == 2 and not (plant.live / "job").exists()
+    replaced_files.ReplacedFiles(plant.home, plant.live).restore(digest)
+    assert os.access(plant.live / "job", os.X_OK)
+    edit(plant.ann, 5)
+    plant.apply(plant.clone())
+    assert len(list(plant.home.glob("runtime/remote/replaced/*"))) == 1 and not (plant.live / "job").exists()
+
+
+def test_incomplete_checkouts_are_refused(plant: Plant) -> None:
+    library = plant.clone()
+    directory = plant.ann / "config"
+    directory.mkdir()
+    git(plant.ann, "-c", "protocol.file.allow=always", "submodule", "add", "-q", str(library), "config/lib")
+    (directory / "model").write_text("weights")
+    edit(directory, 1)
+    plant.apply(directory, overwrite=True)
+    runner = plant.clone()
+    with pytest.raises(Refused, match=r"submodules are missing \(lib\)"):
+        plant.send(runner / "config")
+    git(runner, "config", "--file", ".gitmodules", "submodule.config/lib.update", "none")
+    assert plant.send(runner / "config").steps == {}
+    git(runner, "sparse-checkout", "set", "--no-cone", "/*", "!model")
+    with pytest.raises(Refused, match="sparse checkout lacks model"):
+        plant.send(runner / "config")
+    (directory / "model").write_text("version https://git-lfs.github.com/spec/v1\noid sha256:00\n")
+    with pytest.raises(Refused, match="LFS"):
+        plant.send(directory)
+
+
+def test_an_uncommitted_return_to_an_earlier_version_is_protected(plant: Plant) -> None:
+    edit(plant.ann, 1)
+    plant.apply(plant.ann)
+    edit(plant.ann, 0, commit=False)
+    plant.apply(plant.ann)
+    with pytest.raises(Conflict, match="from ann"):
+        plant.apply(plant.clone())
+    for number in (0, 2):
+        edit(plant.ann, number)
+    plant.apply(plant.clone())
+
+
+@pytest.fixture
+def read_only(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> Plant:
+    """Permissions do not restrict root, who may run the tests."""
+    monkeypatch.setattr(relocation, "is_writable", lambda path: path.name == "out" or "live" not in path.parts)
+    return plant
+
+
+def test_a_fresh_server_needs_no_options(read_only: Plant) -> None:
+    plant = read_only
+    script = (EXAMPLES.parent / "boot.sh").read_text()
+    placeholder = "version: 1" + script.partition("printf 'version: 1")[2].partition("'")[0].replace("\\n", "\n")
+    (plant.live / "platform.yaml").write_text(placeholder)
+    (plant.home / "runtime/platform").write_text("headworks")
+    with pytest.raises(Refused, match="is named headworks"):
+        plant.apply(plant.ann)
+    (plant.ann / "platform.yaml").write_text(config(1).replace("test", "headworks"))
+    plant.apply(plant.ann)
+    assert (plant.home / "config/run.sh").exists()
+
+
+def test_a_move_leaves_nothing_behind(read_only: Plant) -> None:
+    plant = read_only
+    (plant.live / ".env").write_text("A=1")
+    (plant.live / "out").mkdir()
+    edit(plant.ann, 1)
+    with pytest.raises(Refused, match="may not write"):
+        plant.apply(plant.ann)
+    plant.move = True
+    with pytest.raises(Refused, match="may have data"):
+        plant.apply(plant.ann)
+    (plant.live / "out").rmdir()
+    (plant.live / "run.sh").write_text("edited by root")
+    with pytest.raises(Conflict, match="server's version of run"):
+        plant.apply(plant.ann)
+    plant.apply(plant.ann, overwrite=True)
+    assert (plant.home / "config/.env").read_text() == "A=1" and plant.send(plant.ann).steps == {}
+
+
 def test_a_removed_include_leaves_the_plan(plant: Plant) -> None:
     (plant.ann / "units").mkdir()
     (plant.ann / "units/a.yaml").write_text("services: {a: {command: [sleep, '1']}}")
@@ -134,6 +276,7 @@ def test_a_removed_include_leaves_the_plan(plant: Plant) -> None:
 
 
 def test_a_rejected_configuration_restores_all_files(plant: Plant) -> None:
+    (plant.live / "run.sh").unlink()
     edit(plant.ann, 1)
     plant.apply(plant.ann)
     before = contents(plant.live)

@@ -110,7 +110,7 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
     cli.record.begin(home)
     has_other_programs = _finish(cli, home, response, lambda name: None, options)
     placement = ConfigPlacement(home, msgspec.convert(response, Report), options["into"])
-    if options["into"] is not None:
+    if options["into"] is not None or placement.is_missing_from_home:
         placement.put_back(cli.message, replaces=False)
     is_configured = not _print_missing_config(cli, placement)
     _print_next_step(cli, home, response, _start_arguments(cli, home, placement, is_configured, has_other_programs))
@@ -192,10 +192,12 @@ def _make_room(cli: CliContext, home: Path, options: dict[str, Any]) -> replacem
     if options["replace"] and home.is_dir():
         if (home / Layout.RUNTIME).is_dir():
             _run_hw(home, "down", "--force")
-        elif any(path.name != LOST_AND_FOUND for path in home.iterdir()) and not set(os.listdir(home)) & set(TOPS):
+        elif (names := set(os.listdir(home)) - {LOST_AND_FOUND, *restoring.KEPT_IN_PLACE}) and names.isdisjoint(TOPS):
             raise Refused(f"cannot replace {home}: it is not the home of a platform", hint="nothing was changed")
         if (aside := replacement.set_aside(home)) is not None:
             cli.message(f"moved the previous content of {home} to {aside}; delete it when you no longer need it")
+        if (home / Layout.REMOTE_CONFIG).exists():
+            cli.message(f"kept {home / Layout.REMOTE_CONFIG} in place")
     return owner
 
 

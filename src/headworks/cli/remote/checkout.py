@@ -22,12 +22,15 @@ from headworks.client.find_home import file_above
 from headworks.config.reading.locate import file_of
 from headworks.errors import Error, NotFound, Refused
 from headworks.foundation.files import replace
+from headworks.host.releases.completeness import missing_content
 from headworks.host.releases.ignored_files import ignored_paths, is_in_work_tree
 
 CONFIG_COMMANDS = ("plan", "apply", "up", "validate")
 FILE_COMMANDS = ("deploy", "topic", "service", "secret", "access", "store", "stage")
 FILES_MAX = 50_000
 IGNORED_SHOWN_MAX = 5
+SUBMODULE = ". 160000"
+SPARSE = "S "
 SIDECARS = ("", ".sha256", ".sig")
 _KEEPS_IGNORED = re.compile(rb"^skip_ignored: *false\b", re.MULTILINE | re.IGNORECASE)
 Reply = dict[str, Any]
@@ -39,7 +42,8 @@ class LocalFiles:
     def __init__(self, arguments: list[str]) -> None:
         self._command = arguments[0]
         self._named = {*arguments[1:], *(re.sub(r"^--[\w-]+=|^-\w*?f", "", word) for word in arguments[1:])}
-        self._directory: Path | None = None
+        self._directory: Path | None = None  # the source of the Git history
+        self._sent: Path | None = None
 
     def respond(self, request: Reply, write: Callable[[bytes], object]) -> None:
         """Write a line of JSON, followed by `size` bytes."""
@@ -60,6 +64,8 @@ class LocalFiles:
             raise Refused("cannot send a file that is not on the command line")
         if kind == "history" and self._directory is not None:
             return _history(self._directory, request["commit"], request["blobs"])
+        if kind == "omitted" and self._sent is not None:
+            return {"names": _omitted(self._sent, request["names"])}
         if kind == "config" and self._command in CONFIG_COMMANDS:
             directory, layers = _layers(paths[0], paths[1:])
             return {"layers": layers, **self._pack(directory, request["excluded"], body, layers)}
@@ -84,6 +90,8 @@ class LocalFiles:
             names[name] = None
             size_bytes += (directory / name).lstat().st_size
             _check_size(str(directory), size_bytes, len(names))
+        _check_complete(directory, names)
+        self._sent = directory
         with tarfile.open(fileobj=body, mode="w") as archive:
             for name in names:
                 archive.add(directory / name, name, recursive=False)
@@ -140,6 +148,41 @@ def _ignored(directory: Path) -> list[str]:
         raise Refused(error.message, hint="install Git, or repair the repository") from None
 
 
+def _index(directory: Path, pattern: str) -> list[str]:
+    """The tracked paths whose status tag and mode match."""
+    entries = (_git(directory, "ls-files", "-z", "-t", "--stage") or "").split("\0")
+    return [entry.partition("\t")[2] for entry in entries if re.match(pattern, entry)]
+
+
+def _check_complete(directory: Path, names: Collection[str]) -> None:
+    """The server would take missing content for a deletion. `.gitmodules` may be above the directory."""
+    prefix = (_git(directory, "rev-parse", "--show-prefix") or "").removesuffix("\n")
+    top = Path(os.path.normpath(directory.resolve() / ("../" * prefix.count("/"))))
+    required = [name for name in _index(directory, SUBMODULE) if not _is_optional(top, prefix + name)]
+    problems = list(missing_content(directory, [name for name in names if (directory / name).is_file()], required))
+    if sparse := [name for name in _index(directory, SPARSE) if not os.path.lexists(directory / name)]:
+        problems.append((f"the sparse checkout lacks {sparse[0]}", "git sparse-checkout disable"))
+    for problem, command in problems:
+        raise Refused(f"cannot send {directory}: {problem}", hint=f"run `{command}`", code="incomplete_source")
+
+
+def _is_optional(top: Path, submodule: str) -> bool:
+    settings = (_git(top, "config", "--file", ".gitmodules", "--list") or "").splitlines()
+    sections = (line.removesuffix(".update=none") for line in settings if line.endswith(".update=none"))
+    return any(f"{section}.path={submodule}" in settings for section in sections)
+
+
+def _omitted(directory: Path, names: list[str]) -> list[str]:
+    """The files that were not deleted, but are ignored or belong to an optional submodule."""
+    if not is_in_work_tree(directory) or _git(directory, "check-ignore", "."):  # build output is sent whole
+        return []
+    empty = tuple(f"{name}/" for name in _index(directory, SUBMODULE) if not (directory / name / ".git").exists())
+    linked = {name for name in names if any((directory / parent).is_symlink() for parent in Path(name).parents[:-1])}
+    paths = b"".join(os.fsencode(f"./{name}\0") for name in names if name not in linked)  # Git rejects the others
+    ignored = set((_git(directory, "check-ignore", "--no-index", "-z", "--stdin", stdin=paths) or "").split("\0"))
+    return [name for name in names if f"./{name}" in ignored or name in linked or name.startswith(empty)]
+
+
 def _is_excluded(path: Path, excluded: list[str]) -> bool:
     return path.name in excluded or os.path.exists(path / "pyvenv.cfg")
 
@@ -179,14 +222,25 @@ def _history(directory: Path, commit: str, blobs: list[str]) -> Reply:
         is_parent = f"\nparent {commit}" in headers  # also in a clone of depth 1
         reply["contains"] = is_parent or _git(directory, "merge-base", "--is-ancestor", commit, "HEAD") is not None
         reply["behind"] = not reply["contains"] and _git(directory, "merge-base", "--is-ancestor", "HEAD", commit) == ""
-    objects = _git(directory, "rev-list", "--objects", "--full-history", "HEAD", "--", ".") if blobs else ""
-    reply["blobs"] = list({line.partition(" ")[0] for line in (objects or "").splitlines()}.intersection(blobs))
+    known = _blobs_since(directory, commit if reply.get("contains") else "") if blobs else set()
+    reply["blobs"] = list(known.intersection(blobs))
     return reply
 
 
-def _git(directory: Path, *arguments: str) -> str | None:
+def _blobs_since(directory: Path, commit: str) -> set[str]:
+    """Older versions do not count, because a return to one of them is a new change."""
+    tree = _git(directory, "ls-tree", "-r", commit) if commit else None
+    if tree is None:
+        objects = _git(directory, "rev-list", "--objects", "--full-history", "HEAD", "--", ".")
+        return {line.partition(" ")[0] for line in (objects or "").splitlines()}
+    options = ("--raw", "-m", "--no-abbrev", "--no-color", "--full-history", "--format=")
+    changes = _git(directory, "log", *options, f"{commit}..HEAD", "--", ".") or ""
+    return {*re.findall(r"(?m)^\d+ blob (\w+)", tree), *re.findall(r"(?m)^:\d+ \d+ \w+ (\w+)", changes)}
+
+
+def _git(directory: Path, *arguments: str, stdin: bytes = b"") -> str | None:
     if shutil.which("git") is None:
         return None
     command = ["git", *arguments]
-    result = subprocess.run(command, cwd=directory, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    result = subprocess.run(command, cwd=directory, input=stdin, capture_output=True, check=False)
     return None if result.returncode else result.stdout.decode(errors="replace")

@@ -20,6 +20,7 @@ from headworks.config.deployed_app import app_name
 from headworks.errors import Error
 from headworks.host.releases.folders import CHECKSUM, SIGNATURE, AppFolder
 from headworks.host.releases.sources import copy_source
+from headworks.model.releases import ASKED_BACK, CANCELLED
 from headworks.operations.releases.deployment import releases_of
 from headworks.roles import outside_app
 
@@ -58,6 +59,8 @@ def received_app(cli: CliContext, caller: RemoteCaller, values: dict[str, Any]) 
         names = {*versions, *last.files}
         replaced = {name: last.files.get(name, "") for name in names if last.files.get(name) != versions.get(name)}
         if not cli.overwrite:
+            if replaced and not values["again"]:
+                _check_rollbacks(cli, app, before, versions)
             origins.check_up_to_date(caller, app, upload["checkout"], last, replaced)
         try:
             yield
@@ -68,6 +71,19 @@ def received_app(cli: CliContext, caller: RemoteCaller, values: dict[str, Any]) 
                 if release := added[-1] if added else None if replaced else current:
                     origin = origins.next_origin(last, caller.name, upload, versions)
                     origins.write_origin(client.home, app, release["digest"], origin)
+
+
+def _check_rollbacks(cli: CliContext, app: str, releases: list[ReleaseShape], versions: dict[str, str]) -> None:
+    """Raise Conflict for the files of a release that a person has rolled back. A failed deployment may be retried."""
+    for release in reversed(releases):
+        if release["state"] == "current":
+            return
+        if release["state"] == "rolled back" and release["reason"].startswith((ASKED_BACK, CANCELLED)):
+            files = _origin_of(cli.home, app, release, versions).files
+            if {name: version for name, version in files.items() if name != ".git"} == versions:
+                raise origins.rolled_back_conflict(app, app)
+            if release is releases[-1]:
+                cli.message(origins.ROLLBACK_WARNING, "yellow")
 
 
 def _origin_of(home: Path, app: str, release: ReleaseShape, versions: dict[str, str]) -> UploadOrigin:

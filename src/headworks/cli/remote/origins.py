@@ -1,7 +1,7 @@
 """Records where a remote change came from, and detects a checkout that lacks the change that it would replace.
 
 A checkout is up to date if it made that change itself, or if its Git history has the commit. For changes without a
-commit, its history must have the server's version of each file that it replaces.
+commit, it must have the server's version of each file that it replaces, in the last applied commit or a later one.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from headworks.operations.times import clock
 
 CHECKOUTS_MAX = ORIGINS_MAX = 20
 NAMES_SHOWN_MAX = 3
+ROLLBACK_WARNING = "warning: the previous change was rolled back; check that this one does not repeat it"
 
 
 class UploadOrigin(msgspec.Struct, frozen=True):
@@ -37,6 +38,7 @@ class UploadOrigin(msgspec.Struct, frozen=True):
     checkouts: tuple[str, ...] = ()
     files: dict[str, str] = {}
     removed: tuple[str, ...] = ()
+    adopted: frozenset[str] = frozenset()  # were on the server before they were first sent
 
 
 def version_of(path: Path) -> str:
@@ -73,7 +75,8 @@ def next_origin(last: UploadOrigin, by: str, upload: Mapping[str, Any], versions
     git = upload["git"] or {}
     peers = [checkout for checkout in last.checkouts if checkout != upload["checkout"] and versions == last.files]
     checkouts = (*peers, str(upload["checkout"])[:64])[-CHECKOUTS_MAX:]
-    removed = tuple(sorted(last.files.keys() - versions.keys()))
+    uncommitted = last.removed if last.is_dirty and git.get("dirty") else ()
+    removed = tuple(sorted({*last.files, *uncommitted} - versions.keys()))
     commit = str(git.get("commit", ""))[:64]
     return UploadOrigin(by, time.time(), commit, bool(git.get("dirty")), checkouts, versions, removed)
 
@@ -88,6 +91,12 @@ def changing(home: Path, app: str, subject: str) -> Iterator[None]:
         except BlockingIOError:
             raise Conflict(f"cannot change {subject}: another change is in progress", hint="try again") from None
         yield
+
+
+def rolled_back_conflict(subject: str, app: str) -> Conflict:
+    """The error for a change that would undo somebody's rollback."""
+    hint = f"revert or correct it, or repeat it with --overwrite; see `hw releases {app}`"
+    return Conflict(f"cannot change {subject}: this version was rolled back", hint=hint, code="rolled_back")
 
 
 def check_up_to_date(

@@ -2,7 +2,7 @@
 
 Neither a push nor `git archive` transfers their content, and a clone lacks it until it is fetched.
 
-Used by `operations/releases/preparation.py`.
+Used by `operations/releases/preparation.py` and `cli/remote/checkout.py`.
 """
 
 from __future__ import annotations
@@ -22,6 +22,13 @@ _POINTER = re.compile(r"version https://git-lfs\.github\.com/spec/v1\s.*oid sha2
 
 def check_complete(root: Path, names: Collection[str], gitlinks: Collection[str], shown: str) -> None:
     """Raise Refused if content is missing. `names`: the files below `root`; `gitlinks`: the submodules of a commit."""
+    for problem, command in missing_content(root, names, gitlinks):
+        hint = f"run `{command}` in a clone, then deploy the clone with `hw deploy DIRECTORY`"
+        raise Refused(f"cannot deploy {shown}: {problem}", hint=hint, code="incomplete_source")
+
+
+def missing_content(root: Path, names: Collection[str], gitlinks: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Describe each kind of missing content, with the command that fetches it."""
     cases = (
         ("submodules", _empty_submodules(root, names, gitlinks), "git submodule update --init --recursive"),
         ("Git LFS files", _lfs_pointers(root, names), "git lfs pull"),
@@ -30,8 +37,7 @@ def check_complete(root: Path, names: Collection[str], gitlinks: Collection[str]
         if paths := sorted(missing):
             listed = ", ".join(map(escape, paths[:PATHS_SHOWN_MAX]))
             listed += f" and {len(paths) - PATHS_SHOWN_MAX} more" if len(paths) > PATHS_SHOWN_MAX else ""
-            hint = f"run `{command}` in a clone, then deploy the clone with `hw deploy DIRECTORY`"
-            raise Refused(f"cannot deploy {shown}: {kind} are missing ({listed})", hint=hint, code="incomplete_source")
+            yield f"{kind} are missing ({listed})", command
 
 
 def _empty_submodules(root: Path, names: Collection[str], gitlinks: Collection[str]) -> Iterator[str]:

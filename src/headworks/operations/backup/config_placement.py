@@ -15,9 +15,11 @@ from pathlib import Path
 from headworks.config.reading.applied_from import applied_from
 from headworks.errors import Error
 from headworks.foundation import files
+from headworks.home import Layout
 from headworks.operations.backup.config_files import CONFIG
 from headworks.operations.backup.extraction import move_atomically
 from headworks.operations.backup.platform_directory import DIRECTORY
+from headworks.operations.backup.replacement import change_owner, intended_owner
 from headworks.operations.backup.report import Report
 
 REPLACED_SUFFIX = ".before-restore"
@@ -30,6 +32,8 @@ class ConfigPlacement:
         self._home, self._paths, self._applied = home, report.config_files, applied_from(home)
         self.folder = str(into or self._applied.folder)
         self.is_moved = bool(self._applied.folder) and self.folder != self._applied.folder
+        remote_config = home.absolute() / Layout.REMOTE_CONFIG
+        self.is_missing_from_home = self.folder == str(remote_config) and not os.path.lexists(remote_config)
 
     @property
     def layers(self) -> list[str]:
@@ -58,6 +62,8 @@ class ConfigPlacement:
                 output(f"cannot restore {path}: {error.strerror}", "yellow")
             else:
                 output(f"restored {path}" + f"; the previous file is {path}{REPLACED_SUFFIX}" * is_replaced, "")
+        if self.is_missing_from_home and (owner := intended_owner(self._home)) is not None:
+            change_owner(Path(self.folder), 0, owner)
         return is_complete
 
     def _put_back_directory(self, output: Callable[[str, str], None]) -> bool:

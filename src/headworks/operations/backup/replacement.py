@@ -12,6 +12,7 @@ from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.data_directories import LOST_AND_FOUND
 from headworks.operations.backup.extraction import move_atomically
+from headworks.operations.backup.restoring import KEPT_IN_PLACE
 
 Owner = tuple[int, int]
 
@@ -19,6 +20,7 @@ Owner = tuple[int, int]
 def set_aside(home: Path) -> Path | None:
     """Move the content of a stopped home into a new directory beside it, and return that. The home may be a mount."""
     names = [name for name in os.listdir(home) if name != LOST_AND_FOUND or not os.path.ismount(home)]
+    names = [name for name in names if name not in KEPT_IN_PLACE]
     if not names:
         return None
     if pid_of(home, "boot") is not None:

@@ -2,6 +2,7 @@
 
 The home is extracted to a sibling directory and renamed when complete, so an interrupted restore leaves no partial
 home. A home that is a mount point cannot be renamed, so its directories are moved in from a hidden subdirectory.
+They are also moved one by one into a home that has entries of `KEPT_IN_PLACE`.
 Archive paths and links cannot escape the home: no entry is written through a link.
 
 Read next: `writing.py`, for the format.
@@ -39,6 +40,7 @@ from headworks.operations.backup.writing import SCHEMA
 
 DESCRIPTION_BYTES_MAX = 64 << 20
 ORIGIN = f"{Layout.RESTORED}/origin"  # the path of the home that was backed up
+KEPT_IN_PLACE = (Layout.REMOTE_CONFIG, ".ssh")  # the output of units, and the keys of a service account
 GZIP = b"\x1f\x8b"  # magic number
 DAMAGED = (tarfile.TarError, EOFError, zlib.error, gzip.BadGzipFile, ValueError)
 
@@ -80,6 +82,7 @@ def restore(
         raise Refused(f"cannot restore {file}: it is only the index of an off-site backup", hint=hint)
     home.parent.mkdir(parents=True, exist_ok=True)
     is_mount = os.path.ismount(home)
+    is_in_place = is_mount or any(os.path.lexists(home / name) for name in KEPT_IN_PLACE)
     scratch_parent = home if is_mount else home.parent
     free = shutil.disk_usage(scratch_parent).free
     if needed > free:
@@ -99,14 +102,14 @@ def restore(
         _write_restore_id(staging)
         if (staging / ORIGIN).parent.is_dir():
             files.replace(staging / ORIGIN, os.fsencode(description["home"]), durable=False, mode=0o644)
-        mode, top = description.get("mode"), home if is_mount else staging
+        mode, top = description.get("mode"), home if is_in_place else staging
         top.chmod(mode & 0o755 if isinstance(mode, int) else 0o700)  # units of other users reach their files through it
         match description.get("owner"):
             case [int(user), int(group)] if os.geteuid() == 0:
                 os.chown(top, user, group)
         files.sync_file_system(staging)
         check_empty(home, staging)
-        if is_mount:
+        if is_in_place:
             for path in sorted(staging.iterdir(), key=lambda path: path.name == Layout.RUNTIME):  # the state comes last
                 path.rename(home / path.name)
                 files.sync(home)
@@ -153,6 +156,7 @@ def check_empty(home: Path, *own: Path) -> None:
     """Raise Refused unless a home can be restored at this path."""
     remove_abandoned(home if os.path.ismount(home) else home.parent, _prefix(home))
     allowed = {home / "lost+found", *own} if os.path.ismount(home) else set()
+    allowed.update(home / name for name in KEPT_IN_PLACE)
     if home.is_symlink() or (home.exists() and (not home.is_dir() or set(home.iterdir()) - allowed)):
         raise Refused(
             f"cannot restore to {home}: the directory is not empty",

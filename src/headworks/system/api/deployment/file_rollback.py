@@ -1,7 +1,7 @@
 """Rolls back platform.yaml by reapplying an earlier configuration, as `hw apply` would.
 
-Only the settings are restored, not the programs next to the file. Afterwards, `hw up` does not reapply the file
-automatically.
+The settings are restored, and the files that remote changes have removed, but not edited programs. Afterwards, `hw up`
+does not reapply the file automatically.
 
 Called by `apps.py` for the app `main`. `core/config_history.py` keeps the earlier configurations.
 """
@@ -18,6 +18,7 @@ from headworks.config.planning import Change
 from headworks.core.config_history import applied_before
 from headworks.core.releases.deployed_apps import from_files
 from headworks.errors import NotFound
+from headworks.host.replaced_files import ReplacedFiles
 from headworks.model.changes import SettingChange
 from headworks.model.events import ConfigApplied
 from headworks.model.releases import OF_FILES, Release
@@ -56,6 +57,7 @@ async def roll_back_files(context: ApiContext, selector: str | int | None, by: s
     await asyncio.to_thread(validate.check_config, state, release.spec, now, limit)
     if only_plan:
         return rollback
+    await asyncio.to_thread(ReplacedFiles(Path(context.home), Path(release.spec.root)).restore, release.digest)
     request = apply_request(request_chain(state, None, None, ()), by, now.wall)
     event = ConfigApplied(release.spec, by, request, rolls_back=True)
     after = await committed(context, event, lambda state: request.id in state.requests)
