@@ -194,7 +194,7 @@ def test_deployers_share_one_app(team: Team) -> None:
     assert failures(bob, own) == {}
     bob.write("app.yaml", APP % ("blog", "bad"))
     bob.hw("deploy", ".", "--overwrite").good()
-    bea.hw("rollback", "blog", "--wait").good()
+    bea.hw("rollback", "blog").good()
     assert "was rolled back" in bob.hw("deploy", ".").err
     bob.hw("deploy", ".", "--overwrite").good()
 
@@ -223,8 +223,8 @@ def test_rollback_and_restore_keep_the_files_of_units() -> None:
         team.site.hw("backup", backup).good()
         team.site.hw("restore", backup, "--replace").good()
         assert (server / "written.txt").exists()
-        server.rename(team.site.root / "lost")
-        team.site.hw("restore", backup, "--replace").good()
+        team.site.home.rename(team.site.root / "lost")
+        team.site.hw("restore", backup).good()
         assert (server / "new.sh").read_text() == PUMP
 
 

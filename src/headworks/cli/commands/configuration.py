@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from headworks.cli.config_files import file_fields, files_installed, load_files, with_file_lines
+from headworks.cli.config_files import file_fields, files_installed, load_files, next_step, with_file_lines
 from headworks.cli.context import CliContext, print_lines, terminal_width
 from headworks.cli.options import move_option, output_options, overwrite_option, timeout
 from headworks.cli.plan_output import plan_lines, plan_response
@@ -149,8 +149,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
         else f"hw apply {arguments} --plan {planned.token}".replace("  ", " ")
     )
     step += " --move" if cli.move else ""
-    advice = f"{'an administrator can ' if cli.is_restricted else ''}run `{step}` to apply this plan"
-    footer = [*download_lines(downloads), "", advice] if has_changes else []
+    footer = [*download_lines(downloads), "", next_step(cli, step)] if has_changes else []
     secrets = cli.home / Layout.SECRETS
     if generated := sorted(name for name in loaded.provisioning.secrets if not os.path.lexists(secrets / name)):
         response["generated_secrets"] = generated

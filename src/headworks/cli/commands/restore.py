@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +33,7 @@ from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.accounts import acting_as, login_name, user_of
 from headworks.host.data_directories import LOST_AND_FOUND
+from headworks.host.grant_files import read_grants
 from headworks.host.offsite_status import BackupStatus, KitStatus, write_status
 from headworks.model.limits import NAME
 from headworks.model.offsite import offsite_settings
@@ -329,7 +331,15 @@ def _finish(
             cli.message(f"warning: {text}; rebuild indexes that use a locale's collation", "yellow")
     if response["dumps"]:
         cli.message(f"dumps are loaded when their services start: {', '.join(map(short, response['dumps']))}")
+    _warn_of_suspended_grants(cli, home)
     return bool(changed)
+
+
+def _warn_of_suspended_grants(cli: CliContext, home: Path) -> None:
+    with suppress(OSError, msgspec.DecodeError):  # the platform reports an unreadable file
+        if read_grants(home, time.time()).suspended:
+            steps = f"check `{command(home)} access ls`, remove obsolete ones, and run `{command(home)} access resume`"
+            cli.message(f"the restored access grants are suspended; {steps}", "yellow")
 
 
 def _print_next_step(cli: CliContext, home: Path, response: Answer, start: list[str]) -> None:

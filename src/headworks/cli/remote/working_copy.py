@@ -36,7 +36,7 @@ from headworks.config.reading.platform_name import name_of_platform
 from headworks.config.recipes.recipe import SHIPPED
 from headworks.core.config_history import rolled_back
 from headworks.core.releases.deployed_apps import from_files
-from headworks.errors import Conflict, Error, Refused
+from headworks.errors import Conflict, Denied, Error, Refused
 from headworks.home import Layout
 from headworks.host.accounts import login_name
 from headworks.host.replaced_files import ReplacedFiles
@@ -52,6 +52,9 @@ def receive_config(cli: CliContext, caller: RemoteCaller, command: str, values: 
     """Fetch the working copy, and point the command at it."""
     cli.may_start = command == "up"
     has_home = cli.home_given or os.environ.get("HEADWORKS_HOME") or find_home.known_homes()
+    if not has_home and find_home.SERVICE.is_dir() and not os.access(find_home.SERVICE, os.X_OK):
+        hint = "use the address 'ssh://HOST?hw=sudo hw', or start a separate platform with ssh://HOST/PLATFORM"
+        raise Denied("cannot use the server's platform: it belongs to another user", hint=hint)
     home = cli.home.absolute() if has_home else None
     if (
         command == "up"
