@@ -36,7 +36,11 @@ _FIND_MISSING = (
 
 def install_extras(report: Reporter, home: Path, needed: Collection[str]) -> None:
     """Raises Refused if an installation fails, except that of `TOLERATED` extras from an index. Idempotent."""
-    pythons = {_prefix(python): python for python in (_platform_python(home), sys.executable)}
+    _install_for(report, home, needed, (_platform_python(home), sys.executable))
+
+
+def _install_for(report: Reporter, home: Path, needed: Collection[str], interpreters: Collection[str]) -> None:
+    pythons = {_prefix(python): python for python in interpreters}
     for prefix, python in pythons.items() if needed else ():
         environment = extras.owned_environment(prefix)
         if environment is None or not _incomplete(python, needed):
@@ -56,9 +60,11 @@ def install_extras(report: Reporter, home: Path, needed: Collection[str]) -> Non
 def require_extras(report: Reporter, home: Path, needed: Collection[str], python: str) -> None:
     """Refuse an update to an interpreter that lacks one of these extras and cannot get it."""
     needed = [extra for extra in needed if not extras.is_installed_for_units(extra, home)]
-    install_extras(report, home, needed)
+    _install_for(report, home, needed, [python])
     if missing := _missing(python, needed):
-        message = f"cannot update: the configuration needs the {_phrase(missing)}, which this installation lacks"
+        message = (
+            f"cannot switch versions: the configuration needs the {_phrase(missing)}, which {_prefix(python)} lacks"
+        )
         hint = f"run `{extras.install_command(','.join(missing), python)}`, and repeat this command"
         raise Refused(message, hint=hint, code="missing_package")
 

@@ -90,6 +90,12 @@ def test_an_update_is_refused_until_the_user_has_followed_its_hint(prefix, tmp_p
     require_extras(print, tmp_path, ["mqtt"], f"{prefix}/bin/python")
 
 
+def test_the_target_of_a_rollback_gets_the_extras(prefix, tmp_path):
+    add_wheels(prefix)
+    require_extras(print, tmp_path / "another home", ["mqtt"], f"{prefix}/bin/python")
+    assert (prefix / "installed-mqtt").exists()
+
+
 def test_the_users_own_environment_is_left_alone(prefix, tmp_path):
     (prefix / extras.OWNED_FILE).unlink()
     install_extras(pytest.fail, tmp_path, ["mqtt"])
