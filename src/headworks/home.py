@@ -153,7 +153,7 @@ class Layout:
     DEPLOYMENTS = "runtime/deployments"  # `APP` for each app with archives in its `deploy` directory: the output
 
     REMOTE_SCRIPT = "runtime/ssh-command"  # the forced command of SSH grants
-    REMOTE_CHANGES = "runtime/remote"  # for the configuration and each app: the origin of the last change over SSH
+    REMOTE_CHANGES = "runtime/remote"  # the origins of changes over SSH, and the files that they replaced
     REMOTE_CONFIG = "config"  # the configuration directory of a platform that was created over SSH
 
     SESSIONS_FOLDER = "runtime/sessions"  # one directory for each `hw session`: its journals, its log, its socket
