@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import re
 import shutil
 import time
 from functools import partial
@@ -12,7 +13,7 @@ import pytest
 
 from support.debian_machines import Machine, debian_machines
 from support.debian_programs import fetched, unpacked
-from support.release_artifacts import Build, check_load, pids, upload, write_load
+from support.release_artifacts import Build, check_load, pids, upload, write_app, write_load
 from support.waiting import wait_for
 
 pytestmark = pytest.mark.timeout(1800)
@@ -87,6 +88,25 @@ def test_updates_keep_extras_and_running_units(current: Build, newer: Build, bar
     assert pids(run) == before
     run("hw down; hw up -d")
     check_load(run, "after a restart")
+
+
+def test_switching_installations_keeps_apps_and_extras(current: Build, newer: Build, bare: Machine) -> None:
+    run = partial(as_ann, bare)
+    write_load(bare.root / "srv/load")
+    write_app(bare.root / "srv/shop", "python")
+    run(f"sh {upload(bare, current.bundle)} --prefix ~/other && hw up /srv/load --wait && hw deploy /srv/shop")
+    assert "no longer runs" in run(f"sh {upload(bare, newer.bundle)}")
+    assert newer.version in run("hw self-update --installed --healthy-for 1s")
+    with (bare.root / "srv/load/platform.yaml").open("a") as file:
+        file.write("  publish: {from: numbers, to: 'mqtt://127.0.0.1:1883/numbers'}\n")
+    output = run("hw up /srv/load -d && { hw rollback headworks || true; }")
+    if remedy := re.search("run `(.*)`, and repeat", output):
+        run(f"{remedy[1]} && hw rollback headworks")
+    run("~/other/current/bin/python -c 'import paho'")
+    assert newer.version in run("hw self-update --installed")
+    run("rm -r ~/other/versions && hw run shop/write")
+    assert "no longer installed" in run("hw releases headworks")
+    assert "install another version" in run("! hw rollback headworks")
 
 
 def test_a_server_needs_neither_apt_nor_nginx(current: Build, bare: Machine) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from support.debian_machines import Machine, plain_machine
 from support.debian_programs import fetched
-from support.release_artifacts import Build, check_load, pids, upload, write_load
+from support.release_artifacts import Build, check_load, pids, upload, write_app, write_load
 from support.tidy import ROOT
 
 pytestmark = pytest.mark.timeout(1800)
@@ -38,6 +38,8 @@ def test_a_released_server_moves_to_the_package_and_between_builds(
         write_load(machine.root / "srv/load")
         machine.run("/opt/kit/boot.sh /srv/load --address 127.0.0.1")
         check_load(machine.run, f"boot.sh of {RELEASED}")
+        write_app(machine.root / "srv/shop", "/usr/bin/python3")
+        machine.run("hw deploy /srv/shop && hw run shop/write")
         before = pids(machine.run)
         for build in (current, newer, current):
             print(machine.run(f"dpkg -i {upload(machine, build.package)}"))
@@ -45,6 +47,7 @@ def test_a_released_server_moves_to_the_package_and_between_builds(
             assert machine.run("hw --version").split()[-1] == build.version
             check_load(machine.run, build.package.name)
             assert pids(machine.run) == before
+            machine.run("hw run shop/write")
         machine.run("hw restart counter copy")
         check_load(machine.run, "restarted units")
         assert machine.run("hw exec counter -- python -c 'import sys; print(sys.prefix)'") == "/opt/headworks/env\n"
@@ -57,6 +60,7 @@ def test_installation_removal_and_reinstallation(current: Build, newer: Build, b
     bare.run(f"{install_current} && systemctl is-active headworks && systemctl is-enabled headworks")
     print(bare.run("du -sm /opt/headworks"))
     write_load(bare.root / "etc/headworks")
+    bare.run("sed -i 's/platform: headworks/platform: plant/' /etc/headworks/platform.yaml")
     bare.run("hw up /etc/headworks --wait")
     check_load(bare.run, "installed")
     first_record = "hw topic tail numbers --from earliest -n 1 -o jsonl"

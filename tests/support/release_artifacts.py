@@ -37,6 +37,16 @@ while not stopping:
     time.sleep(0.005)
 saved.write_text(str(number))
 """
+APP = """
+app: {name}
+build:
+  - [{python}, -m, venv, --without-pip, .venv]
+  - [sh, -c, "cd .venv/lib/*/site-packages && touch own_package.py"]
+tasks:
+  write: {{command: [.venv/bin/python, write.py]}}
+topics: {{written: {{}}}}
+"""
+WRITER = "from headworks.unit import topics\nimport own_package\ntopics.write('written', {'n': 1})\n"
 
 
 class Build(NamedTuple):
@@ -61,6 +71,13 @@ def write_load(directory: Path) -> None:
     directory.mkdir(exist_ok=True)
     (directory / "platform.yaml").write_text(PLATFORM)
     (directory / "counter.py").write_text(COUNTER)
+
+
+def write_app(directory: Path, python: str) -> None:
+    """An app whose task `write` needs topics, and a package of its own virtual environment."""
+    directory.mkdir()
+    (directory / "app.yaml").write_text(APP.format(name=directory.name, python=python))
+    (directory / "write.py").write_text(WRITER)
 
 
 def check_load(run: Callable[[str], str], step: str) -> None:

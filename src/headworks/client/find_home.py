@@ -184,6 +184,8 @@ def home_for(platform: str, folder: str | Path, env: Mapping[str, str] | None = 
     running = [home for home in former if is_running(home)]
     if move and not own and len(running or former) == 1:
         return (running or former)[0]
+    if len(running) == 1 and not own and _is_placeholder(running[0]):
+        return running[0]
     if running:
         raise _renamed_error(running, platform, folder, env)
     if own:
@@ -209,12 +211,20 @@ def _is_renamed_to(home: Path, platform: str) -> bool:
         return False
 
 
+def _is_placeholder(home: Path) -> bool:
+    """Whether this is the empty platform that boot.sh starts on a standalone server. It is renamed without `--move`."""
+    from headworks.client.store_file import stored_units
+
+    is_default = home == SERVICE and shown_name(home) == "headworks"
+    return is_default and _load_identity(home) is None and not stored_units(home)
+
+
 def _renamed_error(running: list[Path], platform: str, directory: str | Path, env: Mapping[str, str] | None) -> Refused:
     """The error for a directory whose platform is still running under its former name."""
     path, name = shlex.quote(os.path.relpath(directory, here())), name_of(running[0], env)
     is_free = len(running) == 1 and not applied_from(home_of(platform, env)).layers
     options = [
-        f"`hw up {path} --move` renames {name} and keeps its history and topics" if is_free else "",
+        f"`hw up {path} --move` renames {shown_name(running[0])} and keeps its history and topics" if is_free else "",
         f"`hw --home {name} down` stops it; then `hw up {path}` starts {platform} with a separate history",
         f"`hw up {path} --home {platform}` starts {platform} alongside it",
     ]
@@ -250,7 +260,7 @@ def check_platform(home: Path, platform: str, *, move: bool = False) -> None:
     if not current or current == platform:
         return
     is_renamed = _is_renamed_to(home, platform)
-    if move and is_renamed:
+    if is_renamed and (move or _is_placeholder(home)):
         return
     if is_renamed:
         hint = f"use --move to rename {current}"

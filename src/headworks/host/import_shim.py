@@ -2,7 +2,8 @@
 `headworks/__init__.py` on the PYTHONPATH of units, next to `place.json`.
 
 An installed `headworks` takes precedence. Otherwise the platform's package is imported, and its environment is searched
-last for dependencies. That requires the same Python version. The basic unit API has no dependencies and runs on
+last for dependencies. That requires the same Python version. After an update to another Python, programs on the former
+one import the Headworks that was retained for it. The basic unit API has no dependencies and runs on
 Python 3.9. For anything else, another version re-executes as the unit's `python`, with a message. This happens only
 during top-level imports, because a program that has started its work must not run twice. Old Python versions run this
 file too, so it avoids new syntax.
@@ -16,6 +17,7 @@ from importlib.util import module_from_spec
 from typing import Any, NoReturn
 
 _DIRECTORY = os.path.dirname(os.path.abspath(__file__))
+REMEDY = "create the program's virtual environment with `python -m venv` in the app's build, or install Headworks in it"
 BASIC_OLDEST = [3, 9]
 BASIC_MODULES = (
     "errors", "foundation", "foundation.durations", "foundation.http_client", "foundation.polling",
@@ -27,16 +29,16 @@ BASIC_MODULES = (
 def _reexec(python: str, module: str) -> NoReturn:
     """Exec the platform's Python with the same arguments, keeping the PID."""
     on_stdin = sys.argv[:1] in ([], [""], ["-"])  # the script has already been consumed
-    if on_stdin or any(frame.f_code.co_name != "<module>" for frame in _importers()):
+    if on_stdin or python == sys.executable or any(frame.f_code.co_name != "<module>" for frame in _importers()):
         raise ImportError(
-            f"cannot import the full headworks package with {sys.executable}; start the program with `python`"
+            f"cannot import the full headworks package with {sys.executable}; start the program with `python`, {REMEDY}"
         )
     with open("/proc/self/cmdline", "rb") as file:
         argv = [os.fsdecode(argument) for argument in file.read().split(b"\0")[:-1]]
     version = ".".join(map(str, sys.version_info[:2]))
     print(
         f"headworks: Python {version} ({sys.executable}) cannot import {module}; restarting the program with {python}, "
-        "which lacks the packages of that Python",
+        f"which lacks the packages of that Python. To keep them, {REMEDY}.",
         file=sys.stderr,
         flush=True,
     )
@@ -84,15 +86,21 @@ def _find() -> Any:
     with open(os.path.join(_DIRECTORY, "place.json"), encoding="utf-8") as file:
         settings = json.load(file)
     version = list(sys.version_info[:2])
+    candidates = settings.get("retained", {}).get(f"python{version[0]}.{version[1]}", [])
+    retained = [path for path in candidates if os.access(path, os.R_OK)][:1]
+    sources = [settings["source"]]
     if version < BASIC_OLDEST:
         _reexec(settings["python"], "headworks")
     if version < settings["oldest"]:
         sys.meta_path.insert(0, _NeedsNewer(settings["python"]))
     elif version == settings["version"]:
         sys.path.extend(settings["packages"])
+    elif retained:
+        sys.path.extend(retained)
+        sources = retained + sources
     else:
         sys.meta_path.append(_Needs(settings["python"]))
-    spec = PathFinder.find_spec("headworks", [settings["source"]])
+    spec = PathFinder.find_spec("headworks", sources)
     if spec is None:
         raise ModuleNotFoundError(f"No module named 'headworks' is readable in {settings['source']}", name="headworks")
     return spec

@@ -68,6 +68,15 @@ class Version(msgspec.Struct, frozen=True):
         """Whether `hw self-update` created its environment."""
         return not self.python.startswith("/")
 
+    @property
+    def is_removed(self) -> bool:
+        """Whether its environment was deleted. A bundle's installer leaves a link to its current version."""
+        if self.is_installed_here:
+            return self.state == "removed"
+        directory = os.path.dirname(os.path.dirname(self.python))
+        is_replaced = os.path.islink(directory) and os.readlink(directory) == "../current"
+        return is_replaced or not os.path.lexists(self.python)
+
 
 class Versions(msgspec.Struct, frozen=True):
     """All versions, newest last. `units` is the directory of the units' `python`, if it is not ours."""
@@ -234,7 +243,8 @@ def history(installed: Versions) -> list[dict[str, Any]]:
             "number": entry.number, "name": entry.name, "digest": "", "source": entry.source, "by": entry.by,
             "at": entry.at,
             "state": "current" if entry.number == installed.current and entry.state == "good" else labels[entry.state],
-            "reason": entry.reason, "ended_at": entry.ended_at, "in_use": entry.number == installed.current,
+            "reason": entry.reason or ("no longer installed" if entry.is_removed else ""),
+            "ended_at": entry.ended_at, "in_use": entry.number == installed.current,
         }
         for entry in installed.versions
     ]  # fmt: skip

@@ -3,6 +3,7 @@
     runtime/python/first/    first in PATH: `python`, `hw`, `headworks`
     runtime/python/bin/      last in PATH: `python3` and `pip` if the machine has none, and commands of our packages
     runtime/python/modules/  PYTHONPATH: `headworks` for every other Python (`import_shim.py`)
+    runtime/python/build/    last in the PATH of builds: `python` and `python3`, without the packages of Headworks
 
 `python` is a virtual environment that sees the packages of Headworks. Packages that a unit installs with `python -m
 pip` go there, so they cannot break `hw`. The PATH that the platform was started with lies between `first` and
@@ -19,6 +20,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import shutil
 import site
 import sys
@@ -31,7 +33,8 @@ from msgspec import Struct
 import headworks
 from headworks.foundation import files
 from headworks.home import Layout
-from headworks.host.platform_versions import versions_of
+from headworks.host.boot_process import system_argv
+from headworks.host.platform_versions import environment, versions_of
 from headworks.host.process_log import log
 
 PROVIDED_COMMANDS = ("hw", "headworks")
@@ -86,16 +89,12 @@ def prepare(home: Path) -> Folders:
     """Create or update the directories, since the version or location of Headworks may have changed."""
     own_bin, directory = os.path.dirname(sys.executable), home / Layout.UNIT_PYTHON
     if not is_private():
-        with suppress(OSError):
-            for path, text in _shim_files(sys.executable):
-                _write(directory / path, text)
-            return Folders(own_bin, modules=f"{directory}/modules")
-        return Folders(own_bin)
+        return _share_environment(home, sys.executable)
     versions = versions_of(home)
     if versions is not None and os.path.exists(f"{versions.units}/python"):
-        return Folders(versions.units)  # the project environment that held Headworks before `hw self-update`
+        return _share_environment(home, f"{versions.units}/python")  # it held Headworks before `hw self-update`
     try:
-        for path, text in _environment_files(directory):
+        for path, text in (*_environment_files(directory), *_shim_files(home, f"{directory}/first/python")):
             _write(directory / path, text)
         base = getattr(sys, "_base_executable", None) or sys.executable
         for path in ("first/python", "bin/python", "bin/python3"):
@@ -110,6 +109,55 @@ def prepare(home: Path) -> Folders:
     return Folders(f"{directory}/first", f"{directory}/bin", f"{directory}/modules")
 
 
+def prepare_for_builds(home: Path) -> str:
+    """Return a directory whose `python` and `python3` run the platform's base interpreter.
+
+    They are scripts, because a virtual environment would refer to a link, whose target changes with updates.
+    """
+    directory = home.absolute() / Layout.UNIT_PYTHON / "build"
+    python = _platform_python(home)
+    while python.is_symlink():  # not `resolve`: a bundle's Python is stable only through the link to its directory
+        python = python.parent / python.readlink()
+    script = f'{_WRAPPER_HEADER}exec {shlex.quote(str(python))} "$@"\n'
+    with suppress(OSError):  # most builds do not need it, and the others report the missing program
+        directory.mkdir(mode=0o755, parents=True, exist_ok=True)
+        _write_wrappers(directory, ((name, script) for name in ("python", "python3")))
+    return str(directory)
+
+
+def _platform_python(home: Path) -> Path:
+    """The interpreter of the system process, or else that of this command."""
+    versions = versions_of(home)
+    python = Path(sys.executable)
+    if versions is not None and (current := versions.get(versions.current)) is not None:
+        python = home.absolute() / Layout.PLATFORM_VERSIONS / current.python
+    else:
+        with suppress(OSError, ValueError, LookupError, TypeError):  # the platform has never started
+            python = Path(system_argv(home)[0])
+    return python if os.path.exists(python) else Path(sys.executable)
+
+
+def _share_environment(home: Path, python: str) -> Folders:
+    """Give units the environment of this interpreter."""
+    directory = home / Layout.UNIT_PYTHON
+    with suppress(OSError):
+        for path, text in _shim_files(home, python):
+            _write(directory / path, text)
+        return Folders(os.path.dirname(python), modules=f"{directory}/modules")
+    return Folders(os.path.dirname(python))
+
+
+def _retained_packages(home: Path) -> dict[str, list[str]]:
+    """The package directories of accepted Headworks versions, newest first, by a name such as `python3.11`."""
+    versions = versions_of(home)
+    retained: dict[str, list[str]] = {}
+    for version in reversed(versions.versions if versions is not None else ()):
+        if version.state == "good":
+            for packages in environment(home, version).glob("lib/python*/site-packages"):
+                retained.setdefault(packages.parent.name, []).append(str(packages))
+    return retained
+
+
 def _environment_files(directory: Path) -> Iterator[tuple[str, str]]:
     """The files of a virtual environment that can import the packages of Headworks."""
     version, packages = sys.version_info, site.getsitepackages()
@@ -118,15 +166,14 @@ def _environment_files(directory: Path) -> Iterator[tuple[str, str]]:
     yield "pyvenv.cfg", f"home = {base}\ninclude-system-site-packages = false\nversion = {full}\n"
     pth = "".join(f"import site; site.addsitedir({path!r})\n" for path in packages)
     yield f"lib/python{version[0]}.{version[1]}/site-packages/headworks-packages.pth", pth
-    yield from _shim_files(f"{directory}/first/python")
 
 
-def _shim_files(python: str) -> Iterator[tuple[str, str]]:
+def _shim_files(home: Path, python: str) -> Iterator[tuple[str, str]]:
     """The files that make `headworks` importable in any other Python. `python` has its dependencies."""
     version, packages = sys.version_info, site.getsitepackages()
     yield "modules/headworks/__init__.py", Path(__file__).with_name("import_shim.py").read_text("utf-8")
     source = str(Path(headworks.__file__).parent.parent)
-    location = {"python": python, "source": source, "packages": packages}
+    location = {"python": python, "source": source, "packages": packages, "retained": _retained_packages(home)}
     versions = {"version": version[:2], "oldest": OLDEST}
     yield "modules/headworks/place.json", json.dumps({**location, **versions})
 

@@ -165,6 +165,20 @@ def test_a_new_name_for_a_platform_that_runs_starts_no_second_one(tmp_path: Path
     assert find_home(folder=folder, env=env) == home
 
 
+def test_a_new_server_is_renamed_without_move(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder, env = site(tmp_path / "site", "plant"), make(tmp_path)
+    home = applied(env, "service", folder)
+    run(home)
+    monkeypatch.setattr("headworks.client.find_home.SERVICE", home.rename(tmp_path / "service"))
+    home = tmp_path / "service"
+    with pytest.raises(Refused) as error:
+        home_for("plant", folder, env)
+    assert "renames web and" in error.value.hint
+    (home / "runtime/platform").write_text("headworks")
+    assert home_for("plant", folder, env) == home
+    check_platform(home, "plant")
+
+
 def test_only_what_runs_under_the_former_name_is_in_the_way(tmp_path: Path) -> None:
     folder, env = site(tmp_path / "site"), make(tmp_path)
     home = applied(env, "web", folder)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import venv
@@ -12,7 +13,10 @@ from typing import Any
 
 import pytest
 
-from headworks.host import unit_python
+from headworks.home import Layout
+from headworks.host import platform_versions, unit_python
+from headworks.host.platform_versions import Version
+from headworks.operations.releases.build_account import BuildAccount, build_environment
 from support.waiting import TIMEOUT_S
 
 PROGRAM = """
@@ -46,9 +50,48 @@ def test_any_python_can_import_headworks(
     command, env = [f"{own}/bin/python", "-u", program, "two words"], {"PYTHONPATH": folders.modules}
     done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert done.stderr.count("restarting the program") == done.stderr.count("\n") == ("python" in prefixes)
+    assert ("`python -m venv`" in done.stderr) == ("python" in prefixes)
     told = [line.split(" ", 2) for line in done.stdout.splitlines()]
     assert [Path(prefix).name for _, prefix, *_ in told] == prefixes
     assert told[-1][2] == "['two words']"
+
+
+def pin(home: Path, python: str, units: str = "") -> None:
+    (home / Layout.PLATFORM_VERSIONS).mkdir(parents=True)
+    platform_versions.create(home, Version(1, "0.3.0", python, "good"), units)
+
+
+@pytest.mark.parametrize("units", ["", os.path.dirname(sys.executable)], ids=["private", "shared"])
+def test_an_environment_keeps_topics_after_the_platform_changes_python(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, units: str
+) -> None:
+    monkeypatch.setattr(unit_python, "is_private", lambda: True)
+    pin(tmp_path, sys.executable, units)
+    folders = unit_python.prepare(tmp_path)
+    about = Path(folders.modules, "headworks/place.json")
+    about.write_text(json.dumps({**json.loads(about.read_text()), "version": [3, 99], "packages": []}))
+    venv.create(tmp_path / "own")
+    command = [f"{tmp_path}/own/bin/python", "-c", PROGRAM]
+    output = subprocess.check_output(command, env={"PYTHONPATH": folders.modules}, text=True)
+    assert f"headworks.unit.topics {tmp_path}/own" in output
+
+
+def test_a_build_falls_back_to_a_python_that_outlives_the_version(tmp_path: Path) -> None:
+    venv.create(tmp_path / "version", symlinks=True)
+    pin(tmp_path, f"{tmp_path}/version/bin/python")
+    path = build_environment(tmp_path, tmp_path, BuildAccount(), {})["PATH"]
+    fallback = {"PATH": path.rpartition(":")[2]}
+    subprocess.run(["python", "-m", "venv", "--without-pip", "own"], cwd=tmp_path, env=fallback, check=True)
+    shutil.rmtree(tmp_path / "version")
+    shutil.rmtree(tmp_path / Layout.UNIT_PYTHON)
+    subprocess.run([tmp_path / "own/bin/python", "-c", "import json"], check=True)
+
+
+def test_a_build_keeps_the_python_on_its_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "python").touch(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    path = build_environment(tmp_path, tmp_path, BuildAccount(), {})["PATH"]
+    assert shutil.which("python", path=path) == f"{tmp_path}/python"
 
 
 def test_a_program_that_has_begun_is_not_begun_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

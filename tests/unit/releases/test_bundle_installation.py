@@ -14,6 +14,7 @@ from artifacts import libraries
 from artifacts.bundle import pack
 from artifacts.interpreter import relocate_binary
 from headworks.errors import Refused
+from headworks.host.platform_versions import Version, Versions, history
 from headworks.nodes.setup_files import files_to_send
 from headworks.operations.self_update.environment import VersionSource
 from headworks.operations.self_update.installation import COMPLETE, INTERPRETER, activate, add_interpreter, stable_path
@@ -105,6 +106,19 @@ def test_old_versions_are_deleted_unless_they_are_in_use(tmp_path: Path) -> None
     activate(add_version(tmp_path, "next"))
     assert directories(versions) == {"next", "chosen", "previous", "foreign"}
     assert (versions / "old").resolve() == versions / "next"
+
+
+def test_deleted_versions_are_marked_in_the_history(tmp_path: Path) -> None:
+    names = ("pruned", "deleted", "previous", "newest")
+    for moment, name in enumerate(names):
+        directory = add_version(tmp_path, name)
+        (directory / "bin").mkdir()
+        (directory / "bin/python").touch()
+        os.utime(directory / COMPLETE, (moment, moment))
+    activate(directory)
+    (tmp_path / "versions/deleted/bin/python").unlink()
+    versions = tuple(Version(1, name, f"{tmp_path}/versions/{name}/bin/python", "good") for name in names)
+    assert [entry["reason"] for entry in history(Versions(1, versions))] == ["no longer installed"] * 2 + [""] * 2
 
 
 def test_the_interpreter_changes_at_activation_and_keeps_its_path(tmp_path: Path) -> None:

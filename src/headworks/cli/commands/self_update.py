@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import Function, other_node, upgrade_options
+from headworks.cli.options import Function, Seconds, other_node, upgrade_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.errors import Refused
@@ -21,12 +21,14 @@ if TYPE_CHECKING:
 def version_options(function: Function) -> Function:
     """Add `--healthy-for` and `--installed`, which `hw upgrade` also accepts."""
     function = click.option(
-        "--installed", is_flag=True, help="Switch to the Headworks version installed by pip, pipx, uv or `git pull`."
+        "--installed",
+        is_flag=True,
+        help="Switch to the version installed by apt, a bundle, pip, pipx, uv or `git pull`.",
     )(function)
     return click.option(
         "--healthy-for",
         "healthy_for_s",
-        type=click.FloatRange(min=0),
+        type=Seconds(min=0),
         default=HEALTHY_FOR_S,
         metavar="SECONDS",
         help=f"How long a new Headworks version must stay healthy to be accepted (default: {HEALTHY_FOR_S:g}).",
@@ -34,7 +36,7 @@ def version_options(function: Function) -> Function:
 
 
 @click.command("self-update")
-@click.argument("source", required=False, metavar="[VERSION|WHEEL|./CLONE]")
+@click.argument("source", required=False, metavar="[VERSION|BUNDLE|WHEEL|./CLONE]")
 @other_node
 @click.option("--abort", is_flag=True, help="With --node: give up an unfinished update, and stop updating nodes later.")
 @version_options
@@ -54,7 +56,7 @@ def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: 
     `hw releases headworks` lists the installed versions, and `hw rollback headworks` restores the previous one.
     """
     from headworks.operations.self_update.environment import UpdateOptions
-    from headworks.operations.self_update.installed import use_installed
+    from headworks.operations.self_update.installed import other_installation, unused_bundle, use_installed
     from headworks.operations.self_update.upgrade import upgrade
 
     if cli.node is not None:
@@ -69,10 +71,13 @@ def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: 
         raise Refused(
             "cannot combine `--installed` with these arguments", hint="run `hw self-update --installed` alone"
         )
+    elif bundle := unused_bundle(cli.home):
+        show_update(cli, upgrade(cli.message, cli.home, bundle, UpdateOptions(**options), explain=cli.is_person))
     else:
         status = use_installed(cli.message, cli.home)
         version = cli.client().platform()["version"]
-        message = f"{cli.platform} now runs the installed Headworks {version}; units kept running"
+        outcome = "was restarted with its own" if other_installation(cli.home) else "now runs the installed"
+        message = f"{cli.platform} {outcome} Headworks {version}; units kept running"
         cli.show({"schema": "hw.system/1", **status}, lambda *_: [message])
 
 

@@ -5,7 +5,7 @@ so that no build runs as root unnecessarily.
 
 Builds inherit the environment of `hw deploy`, including proxies and package indexes, but not the variables of
 Headworks, Git or an activated environment. The release's own programs come first in PATH, so after `python3 -m venv
-.venv`, `pip install …` uses the new virtualenv.
+.venv`, `pip install …` uses the new virtualenv. The platform's `python` comes last.
 
 Called by `preparation.py`.
 """
@@ -25,6 +25,7 @@ from headworks.config.outbound import outbound_variables
 from headworks.config.run_environment import release_bin_path, search_path, user_path
 from headworks.errors import Denied, Refused
 from headworks.home import Layout
+from headworks.host.unit_python import prepare_for_builds
 from headworks.model.specs import UnitSpec
 
 _NOT_FOR_BUILDS = ("GIT_", "HEADWORKS_", "VIRTUAL_ENV", "CONDA_", "PYTHON", "PWD", "OLDPWD", "LISTEN_", "NOTIFY_SOCKET")
@@ -101,6 +102,7 @@ def build_environment(home: Path, release: Path, account: BuildAccount, extra_en
     if sys.prefix != sys.base_prefix:  # otherwise it is the system Python
         own.append(os.path.dirname(sys.executable))
     env["PATH"] = search_path(release_bin_path(str(release)), user_path(env.get("PATH", ""), *own))
+    env["PATH"] += f":{prepare_for_builds(home)}"
     if account.user:
         env |= {"HOME": pwd.getpwnam(account.user).pw_dir, "USER": account.user, "LOGNAME": account.user}
     env |= extra_env

@@ -105,9 +105,13 @@ def _install_command(options: argparse.Namespace) -> None:
         if subprocess.run(update, cwd="/", check=False).returncode:
             raise Error("the platform did not accept it; see above")
     installation.activate(version)
-    files.link(command, f"{prefix}/{CURRENT}/bin/hw")
+    target = f"{prefix}/{CURRENT}/bin/hw"
+    replaces_other = command.exists() and os.readlink(command) != target
+    if replaces_other:
+        print(f"{command} no longer runs {os.readlink(command)}, which stays installed")
+    files.link(command, target)
     print(f"installed Headworks {options.version} in {prefix}, with the command {command}")
-    if not options.switch and previous:
+    if not options.switch and (previous or replaces_other):
         print(f"to switch a running platform to this version: hw self-update {prefix / CURRENT}")
     if os.geteuid() and shutil.which("hw") != str(command):
         print(f'to run it as `hw`: export PATH="{options.bin}:$PATH"')

@@ -1,7 +1,7 @@
 """`hw self-update --installed`: restarts the system process, so that it loads the currently installed code.
 
 A platform stays with the installation that started it, because its units may use the packages there. It switches to
-this command's installation only if that one is gone.
+this command's installation only if that one is gone, or if this is a bundle's: that is an update with a trial.
 
 Called by `cli/commands/self_update.py`.
 """
@@ -23,10 +23,18 @@ from headworks.operations import platform_start
 from headworks.operations.drift import is_of_another_installation
 from headworks.operations.extra_packages import applied_extras, require_extras
 from headworks.operations.listener import Reporter
+from headworks.operations.self_update.installation import is_installed_version
 from headworks.operations.self_update.upgrade_notes import own_notes
 from headworks.operations.system_process import change_system
 
 VERSION_TIMEOUT_S = 10.0
+
+
+def unused_bundle(home: Path) -> str:
+    """The directory of this command's version, if a bundle installed it and the platform runs another."""
+    if not is_installed_version(Path(sys.prefix)) or not (home / Layout.BOOT_SETTINGS).exists():
+        return ""
+    return sys.prefix if is_of_another_installation(home) or other_installation(home) else ""
 
 
 def use_installed(report: Reporter, home: Path) -> Answer:
@@ -38,7 +46,7 @@ def use_installed(report: Reporter, home: Path) -> Answer:
         raise Refused(message, hint="run `hw self-update FILE` instead")
     with connect_to_boot(home) as boot:
         before = boot.call("hello")["system"]["pid"]
-    other = _other_installation(home)
+    other = other_installation(home)
     require_extras(report, home, applied_extras(home), other or sys.executable)
     if not other:
         _report_notes(report, home)
@@ -62,7 +70,7 @@ def _report_notes(report: Reporter, home: Path) -> None:
             report(notes, "yellow")
 
 
-def _other_installation(home: Path) -> str:
+def other_installation(home: Path) -> str:
     """The interpreter of the system process, if it exists and belongs to another environment than this command."""
     if (home / Layout.PLATFORM_VERSIONS).exists():  # the launcher starts this installation
         return ""

@@ -39,6 +39,7 @@ from headworks.host.platform_versions import (
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
 from headworks.host.unit_python import is_made_for_us
 from headworks.model.releases import OF_PLATFORM
+from headworks.operations.extra_packages import applied_extras, require_extras
 from headworks.operations.listener import Reporter
 from headworks.operations.releases.build_account import check_owner
 from headworks.operations.self_update.environment import UpdateOptions, VersionSource, make
@@ -114,6 +115,7 @@ def _use_installation(
     if running.state == "trial" and hello(home) is None and not options.only_plan:  # it would never end
         _abort_trial(report, home, options)
     versions, running = _versions(home)
+    _keep_extras(report, home, running, python, options)
     if not defect(home, running):
         extras |= _extras(_python(home, running))
     if missing := ",".join(sorted(extras - _extras(python))):
@@ -138,6 +140,23 @@ def _extras(python: str) -> set[str]:
     return set(extras_of(installed(inspect_python(python).path)))
 
 
+def _keep_extras(report: Reporter, home: Path, running: Version, python: str, options: UpdateOptions) -> None:
+    """Install the extras in use that a switch to this interpreter would lose, or raise Refused."""
+    lost = applied_extras(home)
+    if not lost or not os.path.exists(python):  # the test start reports a missing interpreter
+        return
+    with suppress(Error):  # a broken version must not prevent a rollback
+        packages = installed(inspect_python(python).path)
+        lost -= set(extras_of(packages))
+        if OF_PLATFORM in packages:  # an older version may not have the feature at all
+            lost &= set(packages[OF_PLATFORM].metadata.get_all("Provides-Extra", []))
+        lost &= _extras(_python(home, running))
+    if lost and options.only_plan:
+        report(f"that version lacks the extras {', '.join(sorted(lost))}, which the configuration needs", "yellow")
+    elif lost:
+        require_extras(report, home, lost, python)
+
+
 def _report_changes(report: Reporter, home: Path, running: Version, python: str) -> None:
     if notes := notes_of(python, home, running.name):
         report(notes, "yellow")
@@ -146,22 +165,28 @@ def _report_changes(report: Reporter, home: Path, running: Version, python: str)
     if before != after and "." in before and "." in after:
         advice = "reinstall plugins and packages that you have added to it"
         report(f"warning: the interpreter changes from {before} to {after}; {advice}", "yellow")
+        retained = Path(_python(home, running)).parents[1]
+        report(f"apps built with {before} use topics through {retained} until you rebuild them with `python -m venv`")
 
 
 def roll_back(report: Reporter, home: Path, name: str | None, options: UpdateOptions) -> Answer:
     """Return to a version that passed its trial, by default the latest. The rollback is undone if it fails to start."""
     versions, running = _versions(home, may_be_on_trial=True)
     if running.state == "trial" and name in (None, launcher.proved(msgspec.to_builtins(versions))[0]["name"]):
+        previous = msgspec.convert(launcher.proved(msgspec.to_builtins(versions))[0], Version)
+        _keep_extras(report, home, running, _python(home, previous), options)
         return _abort_trial(report, home, options)
     older = sorted(
         (version for version in versions.versions if version.state == "good" and version.number != versions.current),
         key=lambda version: -version.proved_at,
     )
+    older = [version for version in older if not version.is_removed]
     chosen = next((version for version in older if name in (None, version.name)), None)
     if chosen is None:
         known = ", ".join(version.name for version in older)
         hint = f"installed versions: {known}" if known else "install another version with `hw self-update`"
         raise NotFound(f"cannot roll Headworks back to {name or 'an earlier version'}: it is not installed", hint=hint)
+    _keep_extras(report, home, running, _python(home, chosen), options)
     for warning in rollback_warnings(home, chosen.name):
         report(warning, "yellow")
     plan = _plan(home, running, chosen.name, _test_start(home, _python(home, chosen), chosen.name, options))
