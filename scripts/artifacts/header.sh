@@ -48,6 +48,7 @@ install_command() {
     scratch=$prefix/.unpacked-$$
     mkdir -p "$scratch" || die "$prefix is not writable; choose another directory with --prefix"
     trap 'rm -rf "$scratch"; rmdir "$prefix" 2>/dev/null || :' EXIT
+    echo "unpacking Headworks @VERSION@"
     payload | tar -xzf - -C "$scratch" --no-same-owner || die "unpacking failed; check the free space in $prefix"
     "$scratch/python/bin/python" -I -B -X utf8 -c '
 import os, sys

@@ -94,7 +94,8 @@ def test_switching_installations_keeps_apps_and_extras(current: Build, newer: Bu
     run = partial(as_ann, bare)
     write_load(bare.root / "srv/load")
     write_app(bare.root / "srv/shop", "python")
-    run(f"sh {upload(bare, current.bundle)} --prefix ~/other && hw up /srv/load --wait && hw deploy /srv/shop")
+    assert "unpacking" in run(f"sh {upload(bare, current.bundle)} --prefix ~/other")
+    run("hw up /srv/load --wait && hw deploy /srv/shop")
     assert "no longer runs" in run(f"sh {upload(bare, newer.bundle)}")
     assert newer.version in run("hw self-update --installed --healthy-for 1s")
     with (bare.root / "srv/load/platform.yaml").open("a") as file:

@@ -94,6 +94,7 @@ def _install_command(options: argparse.Namespace) -> None:
         files.replace(version / COMPLETE, options.checksum.encode(), durable=True, mode=0o644)
         os.utime(version / COMPLETE, (0, 0))  # if the platform rejects it, it is the first to be deleted
     if options.switch:
+        print("testing the new version, then switching the platform to it", flush=True)
         update = [
             version / "bin/hw",
             "--home",
@@ -160,6 +161,7 @@ def _add_extras(environment: Path, extras: Collection[str], previous: list[str])
     pip = [*python, "pip", "--isolated", "install", *options, f"{OF_PLATFORM}[{','.join(extras)}]"]
     if subprocess.run(pip, cwd="/", env={"PIP_CONFIG_FILE": os.devnull}, check=False).returncode:
         raise Error("pip failed to install the extras; see above")
+    print("compiling the extras", flush=True)
     compile_options = ["-qq", "-j0", "-x", "/site-packages/(headworks|.*/tests)/"]
     subprocess.run([*python, "compileall", *compile_options, site_packages], check=False)  # only saves time later
     packages.relocate_scripts(environment)
