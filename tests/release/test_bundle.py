@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import re
 import shutil
 import time
 from functools import partial
@@ -100,9 +99,7 @@ def test_switching_installations_keeps_apps_and_extras(current: Build, newer: Bu
     assert newer.version in run("hw self-update --installed --healthy-for 1s")
     with (bare.root / "srv/load/platform.yaml").open("a") as file:
         file.write("  publish: {from: numbers, to: 'mqtt://127.0.0.1:1883/numbers'}\n")
-    output = run("hw up /srv/load -d && { hw rollback headworks || true; }")
-    if remedy := re.search("run `(.*)`, and repeat", output):
-        run(f"{remedy[1]} && hw rollback headworks")
+    run("hw up /srv/load -d && hw rollback headworks")
     run("~/other/current/bin/python -c 'import paho'")
     assert newer.version in run("hw self-update --installed")
     run("rm -r ~/other/versions && hw run shop/write")

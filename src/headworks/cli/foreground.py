@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import signal
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from headworks.cli.commands.down import stop_platform
@@ -14,11 +16,24 @@ from headworks.cli.exit_with import print_unread
 from headworks.client import Client
 from headworks.client.boot import pid_of
 from headworks.errors import Error
+from headworks.host.output.files import instances
 from headworks.host.output.follower import Follower
-from headworks.host.output.reader import LogQuery
+from headworks.host.output.reader import LogQuery, read_logs
 
 POLL_S = 0.2
 BOOT_RETURN_S = 2.0  # a boot process that is being replaced is absent briefly
+
+
+@contextmanager
+def output_on_failure(cli: CliContext, since: float) -> Iterator[None]:
+    """Print the units' output if an error or a signal ends the start, before anything follows the logs."""
+    try:
+        yield
+    except BaseException:
+        with suppress(Error, OSError):  # report the original error
+            names = instances(cli.home)
+            Printer(cli, names).print(read_logs(cli.home, names, LogQuery(since=since, unread=True)))
+        raise
 
 
 def run_in_foreground(cli: CliContext, client: Client, since: float) -> None:

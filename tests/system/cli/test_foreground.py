@@ -9,6 +9,8 @@ import subprocess
 import psutil
 import pytest
 
+from headworks.cli.context import CliContext
+from headworks.cli.foreground import output_on_failure
 from support.cli import HW, site
 from support.waiting import TIMEOUT_S, wait_for
 
@@ -18,6 +20,19 @@ services:
   web: {command: [sh, run.sh, web, "1"], depends_on: [db]}
 """
 SCRIPT = 'trap \'sleep $2; echo "$1 saved" | tee -a saved; exit\' TERM; echo "$1 runs"; while :; do sleep 0.1; done'
+
+
+def test_an_interrupted_start_prints_the_output_so_far(capfd):
+    with site() as here:
+        here.write("services: {db: {command: [sh, -c, 'echo db runs; exec sleep 600']}}")
+        here.hw("up", ".", "-d")
+        wait_for(lambda: "db runs" in here.hw("logs", "db").out)
+        here.hw("down")
+        cli = CliContext()
+        cli.home_given = str(here.home)
+        with pytest.raises(KeyboardInterrupt), output_on_failure(cli, 0):
+            raise KeyboardInterrupt
+        assert capfd.readouterr().out.count("db runs") == 1
 
 
 @pytest.mark.parametrize("is_init", [False, True])

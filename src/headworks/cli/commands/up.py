@@ -125,10 +125,11 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
         raise _already_running(client.home, is_tied=is_tied)
     if is_foreground:
         from headworks.cli.exit_with import stopped_on_failure
-        from headworks.cli.foreground import run_in_foreground
+        from headworks.cli.foreground import output_on_failure, run_in_foreground
 
-        with stopped_on_failure(cli):
+        with output_on_failure(cli, started_at), stopped_on_failure(cli):
             _start(cli, client, loaded, early, _Start(was_running, options["again"]))
+        with stopped_on_failure(cli):
             run_in_foreground(cli, client, started_at)
         return
     if is_tied:
