@@ -26,7 +26,7 @@ READING = (
     "ps", "ps --json", "status", "health", "logs", "events", "next", "graph", "config", "requests", "metrics", "plan",
     "validate", f"why {LAST}", f"status {LAST}", f"logs {LAST}", "doctor as-wanted", "versions", "disk", "ls",
     "alert ls", "debug state", "session -c status", "sessions", "install-service --print", "bundle ../bundle.tar.gz",
-    "plugin ls", "service ls", "volume ls", "volume apply",
+    "plugin ls", "service ls", "volume ls", "volume apply", "access ls",
 )  # fmt: skip
 CHANGING = (
     "hold --all", "unhold --all", "pause --all", "resume --all", "stop --all", "start --all", "restart --all",

@@ -202,9 +202,8 @@ class Compared:
         for one in self._platform.get(f"/v1/events?after={self._seen}&limit=10000")["events"]:
             if one["kind"].startswith("Request"):
                 found[f"{one['kind']} {one['text'].split()[0]}"] += 1
-            elif (
-                one["about"] == self._button.about and one["kind"] != "RunReady"
-            ):  # a quick task may be over before that
+            # A quick task may end before it is ready, and a change records the interface that was used.
+            elif one["about"] == self._button.about and one["kind"] not in ("RunReady", "Changed"):
                 found[one["kind"]] += 1
         return found
 

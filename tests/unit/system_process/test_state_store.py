@@ -294,7 +294,7 @@ def test_two_can_put_the_history_away_at_the_same_time(tmp_path: Path) -> None:
         work = start_task(history.run())
         both = await asyncio.wait_for(asyncio.gather(*(_put_away(history, tmp_path) for _ in range(2))), 60)
         assert all(one.done in one.archives for one in both)
-        assert _texts(await history.read(0, 10, lambda note: True)) == [both[1].done]
+        assert _texts(await history.read(0, 10, lambda note: True)) == [max(archives.done for archives in both)]
         await _close(history, work)
 
     _run(test)
