@@ -1051,6 +1051,7 @@ class Topics(TypedDict):
     other: dict[str, dict[str, Any]]
     node: str
     links: dict[str, str]
+    actual: NotRequired[dict[str, dict[str, Any] | None]]
     schema: str
 
 class Traffic(TypedDict):
