@@ -16,7 +16,7 @@ from headworks.foundation.regexes import regex
 
 _REFERENCE = regex(r"\$\{[^}]*\}?")
 # The second form has delimiters that should have been percent-encoded. NUL stands for a reference.
-_URL_PASSWORD = regex(r"""://[^\s/:@]*:([^\s/?#"']+|(?![\d\0]+[/?#])(?:(?!://)[^\s@"'])+)@""")
+_URL_PASSWORD = regex(r"""://[^\s/:@]*:([^\s/?#"']+|(?![\d\0]+[/?#])(?:(?!://)[^\s@"'])+(?:@[^\s/?#@"']*)*)@""")
 _CHAT_WEBHOOK = regex(r"(?:hooks\.slack\.com/\w+|/api/webhooks|/webhookb2)/([\w@/-]+)")
 _URL_OPTION = regex(r"_ur[il]=")  # `token_url` is no token
 _YAML_PAIR = regex(r"""(?<![\w./-])["']?(\w[\w.-]{0,63})["']?:[ \t]+(?="([^"]*)|'([^']*)|([^\s{\[].*))""")

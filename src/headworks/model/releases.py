@@ -20,6 +20,7 @@ __all__ = ["OF_FILES", "OF_PLATFORM", "Deployment", "Release", "Rollout", "Upgra
 
 OF_FILES = "main"  # the app of platform.yaml: its releases are the configurations that were applied
 OF_PLATFORM = "headworks"  # the platform itself: its releases are the versions that `hw self-update` has installed
+FROM_CHECKOUT = " (commit "  # in the `source` of a release that was uploaded from a Git checkout
 ASKED_BACK, CANCELLED = "asked by ", "cancelled by "  # prefixes of the reason for a rollback that an operator ordered
 Outcome = Literal["", "released", "rolled back"]
 

@@ -10,7 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.cli import HW
+from support.cli import HW, site
+from support.ports import free_port
 from support.processes import alive
 from support.remote_team import Laptop, Team, remote_team
 from support.terminal import Terminal
@@ -247,3 +248,73 @@ def test_a_platform_is_created_stopped_and_started_remotely() -> None:
         assert not (team.site.home / "secrets/key").exists()
         ann.write("pump.sh", "exec sleep 86400\n")
         assert "change  pump.sh" in ann.hw("up", ".", "--wait").good().err
+
+
+@pytest.mark.nightly
+def test_declaring_an_existing_topic_is_marked_or_refused(team: Team) -> None:
+    ann, dev = team.admin, team.member("tom", "deployer", "till")
+    ann.write("platform.yaml", PLATFORM.replace("readings: {}", "readings: {}, old: {retention: 30d}"))
+    assert "AT RISK" not in ann.hw("apply").good().out
+    wait_for((team.site.home / "metadata/old.json").exists, "the topic")
+    ann.write("platform.yaml", PLATFORM)
+    ann.hw("apply").good()
+    mark = "! topics.old.retention: 30d → 7d (the topic already exists"
+    ann.write("platform.yaml", PLATFORM.replace("readings: {}", "readings: {}, old: {}"))
+    assert mark in ann.hw("plan").good().out
+    ann.write("platform.yaml", PLATFORM)
+    dev.write("app.yaml", APP % ("till", "one") + "topics: {new: {retention: 1s}}")
+    dev.hw("deploy", ".").good()
+    dev.write("app.yaml", APP % ("till", "one") + "topics: {old: {}}")
+    assert dev.hw("deploy", ".", "--plan").code == dev.hw("deploy", ".").code == 8
+    team.site.hw("deploy", str(dev.folder)).good()
+    assert mark in team.site.hw("events", "--subject", "old").good().out
+    dev.hw("deploy", ".").good()
+
+
+@pytest.mark.nightly
+def test_a_server_without_the_upload_record_detects_conflicts(team: Team) -> None:
+    una, uli = (team.member(name, "deployer", "wiki") for name in ("una", "uli"))
+    una.write("app.yaml", APP % ("wiki", "one"))
+    una.commit()
+    uli.run("git", "clone", "-q", str(una.folder), ".").good()
+    una.write("added.txt", "new")
+    commit = una.commit()
+    una.hw("deploy", ".").good()
+    (team.site.home / "runtime/remote/wiki.json").unlink()
+    stale = uli.hw("deploy", ".")
+    assert stale.code == 7 and commit[:10] in stale.err
+    uli.run("git", "pull", "-q").good()
+    building, proceed = team.site.root / "building", team.site.root / "proceed"
+    build = f"build: [[sh, -c, 'touch {building}; until test -e {proceed}; do sleep 0.1; done']]"
+    uli.write("app.yaml", APP % ("wiki", "two") + build)
+    with uli.following("deploy", ".") as slow:
+        wait_for(building.exists, "the build")
+        una.write("added.txt", "newer")
+        team.site.hw("deploy", str(una.folder)).good()
+        proceed.touch()
+        assert slow.wait() == 7 and "during the build" in slow.stderr.read()
+
+
+@pytest.mark.nightly
+def test_reverts_rollbacks_and_topics_are_protected_on_every_server() -> None:
+    with remote_team() as team, site() as second:
+        first, ann = team.site, team.admin
+        first.up("topics: {old: {retention: 30d}}\n")
+        invitation = first.hw("node", "invite", "--json", "--node", "a", "--address", f"127.0.0.1:{free_port()}").good()
+        second.hw(
+            "node", "join", invitation.json["word"], "--node", "b", "--address", f"127.0.0.1:{free_port()}"
+        ).good()
+        homes = [ann.env["HEADWORKS_HOME"].replace(str(first.home), str(node.home)) for node in (first, second)]
+        app = APP.replace("ready:", "node: any, instances: 2, ready:")
+        for step, word in enumerate(("one", "two", "one")):
+            ann.write("app.yaml", app % ("shop", word))
+            ann.commit()
+            ann.run("git", "clone", "-q", ".", f"../clone{step}").good()
+            ann.hw("--home", homes[step == 2], "deploy", ".").good()
+        for home in homes:
+            assert "lacks commit" in ann.hw("--home", home, "deploy", "../clone1").err
+        ann.hw("rollback", "shop").good()
+        for home in homes:
+            assert "was rolled back" in ann.hw("--home", home, "deploy", ".").err
+        ann.write("app.yaml", app % ("shop", "one") + "topics: {old: {}}")
+        assert "30d → 7d" in ann.hw("--home", homes[1], "deploy", ".", "--plan").good().out

@@ -33,6 +33,7 @@ def planned(directory: Path, template: str, old: str, new: str, redactor: Redact
     [
         WEB % "env: {API_TOKEN: %s}",
         WEB % f"env: {{URL: 'postgresql://{'u' * 40}:%s@db/x'}}",
+        WEB % "env: {URL: 'postgresql://u:a/b@%s@db/x'}",
         WEB % "env: {URL: 'https://%s@git.example/x'}",
         WEB % "env: {URL: 'https://a.example/x?key=%s'}",
         WEB % "stop: {command: [sh, --password, %s]}",

@@ -245,7 +245,30 @@ def _compute_plan(cli: CliContext, loaded: Loaded) -> Plan:
     check_renamed(old.units if old else {}, loaded.spec.units)
     warn_of_abandoned_data(cli, old, loaded.spec)
     planned = with_replica_token(compare(old, loaded.spec, redactor_for_plan(cli.home, old, loaded.spec)), loaded)
+    if not _is_new(cli):
+        planned = with_existing_topics(cli.client(), planned, old, loaded.spec)
     return cli.working_copy.with_token(planned) if cli.working_copy else planned
+
+
+def with_existing_topics(client: Client, planned: Plan, old: PlatformSpec | None, new: PlatformSpec) -> Plan:
+    """Compare newly declared topics with their actual settings, if they already exist."""
+    from contextlib import suppress
+
+    import msgspec
+
+    from headworks.client import CHANGE_S
+    from headworks.client.grant import as_platform
+    from headworks.config.differences.adopted_topics import ActualTopics, newly_declared, with_adoption_risks
+    from headworks.errors import Refused
+
+    names, batch_size = newly_declared(old, new), 50
+    actual: ActualTopics = {}
+    with as_platform(), suppress(Refused):  # a planner may not list topics; an older system process lacks `actual`
+        for start in range(0, len(names), batch_size):
+            query = "&".join(f"actual={name}" for name in names[start : start + batch_size])
+            response = client.call("GET", f"/v1/topics?{query}", timeout_s=CHANGE_S)
+            actual |= msgspec.convert(response.get("actual", {}), ActualTopics)
+    return msgspec.structs.replace(planned, settings=tuple(with_adoption_risks(planned.settings, actual, new.topics)))
 
 
 def warn_of_abandoned_data(cli: CliContext, old: PlatformSpec | None, new: PlatformSpec) -> None:

@@ -84,7 +84,11 @@ def deploy(cli: CliContext, /, source: str, *, label: str | None, timeout_s: flo
 
         show_app_plan(cli, app_source)
         return
-    response = deployment.deploy(Listener(cli.message), cli.client(), app_source, allow_move=options["allow_move"])
+    # `revision` and `newest` are set by `cli/remote/deployment.py`.
+    app_source = replace(app_source, origin=app_source.origin + options.get("revision", ""))
+    response = deployment.deploy(
+        Listener(cli.message), cli.client(), app_source, allow_move=options["allow_move"], newest=options.get("newest")
+    )
     show_result(cli, response)
 
 

@@ -29,6 +29,7 @@ from headworks.cli.commands.configuration import (
     refuse_deployed,
     spec_in,
     warn_of_abandoned_data,
+    with_existing_topics,
 )
 from headworks.cli.config_files import files_installed, load_files, with_file_lines
 from headworks.cli.context import CliContext
@@ -323,6 +324,7 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
     if not planned.changed:
         note_files(client.home, loaded)
         return planned
+    planned = with_existing_topics(client, planned, old, loaded.spec)
     print_note(cli, client.apply(msgspec.to_builtins(loaded.spec), by=_user_name()))
     note_files(client.home, loaded)
     if old is not None:

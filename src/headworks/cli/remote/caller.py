@@ -64,7 +64,8 @@ class RemoteCaller:
             reply = self.ask(kind, file, paths=paths, excluded=sorted(NOT_SOURCE))
         if reply["size"]:
             target.mkdir(parents=True)
-            reply["names"] = list(copy_source(archive, target))
+            reply["manifest"] = copy_source(archive, target)
+            reply["names"] = list(reply["manifest"])
         archive.unlink()
         os.environ[REVISION_VARIABLE] = json.dumps(reply["git"])
         note_revision(target)

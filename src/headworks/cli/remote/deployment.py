@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -17,10 +18,11 @@ from headworks.client.changes import record_change
 from headworks.client.grant import as_platform
 from headworks.client.responses import ReleaseShape
 from headworks.config.deployed_app import app_name
-from headworks.errors import Error
+from headworks.errors import Conflict, Error
 from headworks.host.releases.folders import CHECKSUM, SIGNATURE, AppFolder
-from headworks.host.releases.sources import copy_source
-from headworks.model.releases import ASKED_BACK, CANCELLED
+from headworks.host.releases.shared_sources import is_kept, kept_source
+from headworks.host.releases.sources import copy_source, digest_of
+from headworks.model.releases import ASKED_BACK, CANCELLED, FROM_CHECKOUT
 from headworks.operations.releases.deployment import releases_of
 from headworks.roles import outside_app
 
@@ -30,18 +32,7 @@ def received_app(cli: CliContext, caller: RemoteCaller, values: dict[str, Any]) 
     """Point `values` at the copy of the source. The deployment runs in this block."""
     client, shown = cli.client(), values["source"]
     tree = caller.scratch / "files" / "source.d"
-    upload = caller.fetch_tree("app", [shown], tree)
-    if "sidecars" in upload:
-        values["source"] = caller.fetch_file(shown)
-        for suffix in {CHECKSUM, SIGNATURE}.intersection(upload["sidecars"]):
-            caller.fetch_file(shown, suffix)
-        tree.mkdir()
-        upload["names"] = list(copy_source(Path(values["source"]), tree))
-    else:
-        os.chdir(tree)
-        values["source"] = "."
-        if upload["ignored"]:
-            cli.message(f"not sending files that Git ignores, such as {', '.join(upload['ignored'])}", "dim")
+    upload = _fetch_source(cli, caller, values, tree)
     app = values["app"] or app_name(tree, shown)
     if caller.app and app != caller.app:
         refusal = outside_app(f"deploy {app}", caller.app)
@@ -50,51 +41,107 @@ def received_app(cli: CliContext, caller: RemoteCaller, values: dict[str, Any]) 
     if values.get("only_plan"):
         yield
         return
-    versions = {name: version_of(tree / name) for name in upload["names"] if name.isprintable()}
+    versions = {name: version_of(tree / name) for name in upload["manifest"] if name.isprintable()}
+    digest = digest_of(upload["manifest"])
+    values["revision"] = _revision_text(upload["git"] or {})
     releases_of(client, app)  # fails unless the platform is running
     with origins.changing(client.home, app, app):
         before = releases_of(client, app)
         current = next((entry for entry in reversed(before) if entry["state"] in ("current", "upgrading")), None)
-        last = UploadOrigin() if current is None else _origin_of(client.home, app, current, versions)
+        last = UploadOrigin() if current is None else _origin_of(client.home, app, current, versions, digest)
         names = {*versions, *last.files}
         replaced = {name: last.files.get(name, "") for name in names if last.files.get(name) != versions.get(name)}
         if not cli.overwrite:
+            values["newest"] = before[-1]["number"] if before else 0
             if replaced and not values["again"]:
-                _check_rollbacks(cli, app, before, versions)
+                _check_rollbacks(cli, app, before, versions, digest)
             origins.check_up_to_date(caller, app, upload["checkout"], last, replaced)
+        is_refused = False
         try:
             yield
+        except Conflict:  # a new release is then somebody else's
+            is_refused = True
+            raise
         finally:  # a rollout continues after an interruption
             with suppress(Error), as_platform():
                 known = {entry["number"] for entry in before}
-                added = [entry for entry in releases_of(client.at_once(), app) if entry["number"] not in known]
-                if release := added[-1] if added else None if replaced else current:
+                after = releases_of(client.at_once(), app)
+                reused = [entry for entry in after if entry["digest"] == digest and entry["state"] == "current"]
+                added = [entry for entry in after if entry["number"] not in known] or reused
+                release = added[-1] if added else None if replaced else current
+                if release and not is_refused:
                     origin = origins.next_origin(last, caller.name, upload, versions)
                     origins.write_origin(client.home, app, release["digest"], origin)
 
 
-def _check_rollbacks(cli: CliContext, app: str, releases: list[ReleaseShape], versions: dict[str, str]) -> None:
+def _fetch_source(cli: CliContext, caller: RemoteCaller, values: dict[str, Any], tree: Path) -> dict[str, Any]:
+    shown = values["source"]
+    upload = caller.fetch_tree("app", [shown], tree)
+    if "sidecars" in upload:
+        values["source"] = caller.fetch_file(shown)
+        for suffix in {CHECKSUM, SIGNATURE}.intersection(upload["sidecars"]):
+            caller.fetch_file(shown, suffix)
+        tree.mkdir()
+        upload["manifest"] = copy_source(Path(values["source"]), tree)
+    else:
+        os.chdir(tree)
+        values["source"] = "."
+        if upload["ignored"]:
+            cli.message(f"not sending files that Git ignores, such as {', '.join(upload['ignored'])}", "dim")
+    return upload
+
+
+def _check_rollbacks(
+    cli: CliContext, app: str, releases: list[ReleaseShape], versions: dict[str, str], digest: str
+) -> None:
     """Raise Conflict for the files of a release that a person has rolled back. A failed deployment may be retried."""
+    is_deployed = any(release["state"] == "current" for release in releases)
     for release in reversed(releases):
         if release["state"] == "current":
             return
-        if release["state"] == "rolled back" and release["reason"].startswith((ASKED_BACK, CANCELLED)):
-            files = _origin_of(cli.home, app, release, versions).files
+        is_left = is_deployed and release["state"] == "released"  # as after the rollback of a cluster app
+        if is_left or (release["state"] == "rolled back" and release["reason"].startswith((ASKED_BACK, CANCELLED))):
+            files = _origin_of(cli.home, app, release, versions, digest).files
             if {name: version for name, version in files.items() if name != ".git"} == versions:
                 raise origins.rolled_back_conflict(app, app)
             if release is releases[-1]:
                 cli.message(origins.ROLLBACK_WARNING, "yellow")
 
 
-def _origin_of(home: Path, app: str, release: ReleaseShape, versions: dict[str, str]) -> UploadOrigin:
-    """A release that was pushed or deployed on the server has no record. Its links may lead to shared data."""
-    if recorded := origins.read_origins(home, app).get(release["digest"]):
+def _revision_text(git: dict[str, Any]) -> str:
+    """A suffix for the release's source, which all servers of a cluster can read."""
+    commit = str(git.get("commit", ""))[:12]
+    if not re.fullmatch(r"[0-9a-f]+", commit):
+        return ""
+    return f"{FROM_CHECKOUT}{commit}, modified)" if git.get("dirty") else f"{FROM_CHECKOUT}{commit})"
+
+
+def _origin_of(home: Path, app: str, release: ReleaseShape, versions: dict[str, str], digest: str) -> UploadOrigin:
+    """A release has no record if it was pushed, or deployed on this server or through another one."""
+    recorded = origins.read_origins(home, app).get(release["digest"])
+    if recorded and (recorded.at >= release["at"] or FROM_CHECKOUT not in release["source"]):
         return recorded
-    directory = (AppFolder(home, app).versions / release["name"]).resolve()
-    files = {
+    files = versions if release["digest"] == digest else _files_of(AppFolder(home, app), release["name"], versions)
+    revision = re.search(r"(?:^| \()commit ([0-9a-f]+)(, modified)?(?:\)|$)", release["source"])
+    if revision is None:
+        return UploadOrigin(release["by"], release["at"], files=files)
+    if revision[2]:
+        removed = tuple(name for name in versions if not files.get(name))
+        return UploadOrigin(release["by"], release["at"], revision[1], is_dirty=True, files=files, removed=removed)
+    files = {**files, ".git": revision[1]}  # differs from every upload
+    return UploadOrigin(release["by"], release["at"], revision[1], files=files)
+
+
+def _files_of(app: AppFolder, release: str, versions: dict[str, str]) -> dict[str, str]:
+    """The file versions of a release. Links in its directory may lead to shared data."""
+    if is_kept(app, release):
+        with tempfile.TemporaryDirectory() as scratch:
+            names = copy_source(kept_source(app, release), Path(scratch))
+            return {name: version_of(Path(scratch, name)) for name in names if name.isprintable()}
+    directory = (app.versions / release).resolve()
+    if not directory.is_dir():  # it runs on other nodes, so no file can be shown to be up to date
+        return dict.fromkeys(versions, "unknown")
+    return {
         name: version_of(directory / name) if (directory / name).resolve() == directory / name else version
         for name, version in versions.items()
     }
-    if pushed := re.fullmatch(r"commit ([0-9a-f]+)", release["source"]):  # `.git` differs from every upload
-        return UploadOrigin(release["by"], release["at"], pushed[1], files={**files, ".git": pushed[1]})
-    return UploadOrigin(release["by"], release["at"], files=files)

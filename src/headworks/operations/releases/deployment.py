@@ -203,8 +203,13 @@ def archive_source(path: Path, app: str = "") -> Source:
     return Source(path, path.name, label, f"{FROM_ARCHIVE}{path.name}", app)
 
 
-def deploy(listener: Listener, client: Client, source: Source, *, allow_move: bool = False) -> Answer:
-    """Prepare a release and follow its rollout. The result includes the exit status."""
+def deploy(
+    listener: Listener, client: Client, source: Source, *, allow_move: bool = False, newest: int | None = None
+) -> Answer:
+    """Prepare a release and follow its rollout. The result includes the exit status.
+
+    With `newest`, raises Conflict if the app has a release with a higher number by then.
+    """
 
     if source.path.is_dir():
         prepared = make(listener, client, source)
@@ -212,7 +217,7 @@ def deploy(listener: Listener, client: Client, source: Source, *, allow_move: bo
         source = replace(source, signature=_signature_of(source.path))
         with checked_archive(client.home, source.path) as (path, checked):
             prepared = make(listener, client, replace(source, path=path, origin=source.origin + checked))
-    return _activate(listener, client, prepared, source.deadline, allow_move=allow_move)
+    return _activate(listener, client, prepared, source.deadline, allow_move=allow_move, newest=newest)
 
 
 def _activate(
@@ -222,8 +227,12 @@ def _activate(
     deadline: float | None = None,
     *,
     allow_move: bool = False,
+    newest: int | None = None,
 ) -> Answer:
-    announced = announce(listener, client, prepared, "releases?allow_move=true" if allow_move else "releases")
+    query = ["allow_move=true"] if allow_move else []
+    if newest is not None:
+        query.append(f"newest={newest}")
+    announced = announce(listener, client, prepared, f"releases?{'&'.join(query)}" if query else "releases")
     remaining_s = None if deadline is None else max(0.0, deadline - time.monotonic())
     code = roll_out(listener, client, prepared, announced, timeout_s=remaining_s)
     summary = {"app": prepared.release.app, "release": prepared.release.name, "number": announced["release"]}

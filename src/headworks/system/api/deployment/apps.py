@@ -38,6 +38,8 @@ from headworks.model.releases import OF_FILES, OF_PLATFORM, Deployment, Release
 from headworks.model.routes import public_urls
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import Now, Request, State
+from headworks.system.api import request_body
+from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment import cluster_apps
 from headworks.system.api.deployment.app_shapes import (
@@ -55,7 +57,7 @@ from headworks.system.api.deployment.app_shapes import (
 )
 from headworks.system.api.deployment.config import BODY_BYTES_MAX
 from headworks.system.api.deployment.file_rollback import roll_back_files
-from headworks.system.api.deployment.release_plan import plan_waves, release_settings
+from headworks.system.api.deployment.release_plan import check_topic_ownership, plan_waves, release_settings
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, caller_of
 from headworks.system.api.supervision.requests import committed, sanitize_text
@@ -216,13 +218,23 @@ def _newest_of_files(state: State, app: str) -> int:
 
 
 @endpoint(
-    "POST", "/v1/apps/{app}/releases", role="deployer", ssh_only=True, query=("allow_move",), body=Release, status=202
+    "POST",
+    "/v1/apps/{app}/releases",
+    role="deployer",
+    ssh_only=True,
+    query=("allow_move",),
+    numbers=("newest",),
+    body=Release,
+    status=202,
 )
 async def add_release(context: ApiContext, http: Http) -> Upgrade:
     """Deploy a release whose files are already prepared."""
     body, by = await body_of(http, Release, BODY_BYTES_MAX), await caller_of(http)
     if body.app != http.path_params["app"]:
         raise Refused(f"cannot deploy {body.app} as {http.path_params['app']}", code="bad_release")
+    await check_topic_ownership(context, grant_of(http), body.spec)
+    if "newest" in http.query_params:
+        _check_newest(context, body.app, int(request_body.number(http, "newest", 0, 2**62)))
     cluster = cluster_apps.of(context, body)
     if context.nodes.apps is not None and http.query_params.get("allow_move") != "true":
         context.nodes.apps.check_storage(body.app, body)  # also if a removed cluster app returns as a local app
@@ -234,6 +246,13 @@ async def add_release(context: ApiContext, http: Http) -> Upgrade:
         release = validate_release.named(context.controller.state, body, cluster_apps.newest(context, body.app))
         release = msgspec.structs.replace(release, by=release.by or by)
         return await _begin(context, release, by, "new")
+
+
+def _check_newest(context: ApiContext, app: str, seen: int) -> None:
+    """Raise Conflict if a release was added since the caller looked, for example through another server."""
+    local = [release.number for release in releases_of(context.controller.state, app)]
+    if max([0, *local, *cluster_apps.releases(context, app, ())]) > seen:
+        raise Conflict(f"cannot change {app}: another release was deployed during the build", hint="try again")
 
 
 @endpoint("POST", "/v1/apps/{app}/upgrade", role=("operator", "deployer"), body=UpgradeBody, status=202)

@@ -16,9 +16,10 @@ from headworks.host.releases.shared_sources import pins_file
 from headworks.model.changes import SettingChange
 from headworks.model.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.config import BODY_BYTES_MAX
-from headworks.system.api.deployment.release_plan import release_settings
+from headworks.system.api.deployment.release_plan import check_topic_ownership, release_settings
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of
 
@@ -42,6 +43,7 @@ async def plan_app(context: ApiContext, http: Http) -> AppPlan:
     old = release_of(state, app, number)
     if number and old is None:
         raise NotFound(f"cannot find the current release of {app} on this node", hint="use a node that runs the app")
+    await check_topic_ownership(context, grant_of(http), spec)
     running = old.spec.units | old.elsewhere if old else {}
     pins = await asyncio.to_thread(read_pins, pins_file(AppFolder(Path(context.home), app), old.name)) if old else {}
     units = {

@@ -10,14 +10,19 @@ from collections.abc import Iterator
 
 import msgspec
 
+from headworks.config.differences.adopted_topics import adoption_risks, newly_declared
 from headworks.config.planning import Change, plan
+from headworks.core.releases.deployed_apps import release_of, releases_of
 from headworks.core.releases.upgrade_waves import Units, changed_units, restarts, sequences, waves
+from headworks.errors import Denied, Unavailable
 from headworks.foundation.redact import Redactor
 from headworks.model.changes import SettingChange
 from headworks.model.releases import Release, is_release_task
 from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.system.api.access.caller import Caller
 from headworks.system.api.context import ApiContext
 from headworks.system.api.history.recording import record_plan
+from headworks.system.processes.actual_topics import actual_topics
 
 
 def plan_waves(
@@ -50,6 +55,31 @@ async def release_settings(context: ApiContext, old: Release | None, new: Releas
         for side in (old, new)
     )
     return await record_plan(context, before, after)
+
+
+async def check_topic_ownership(context: ApiContext, caller: Caller | None, spec: PlatformSpec) -> None:
+    """Keep a grant for one app from taking over an existing topic.
+
+    Even a harmless declaration is refused, because the next release could shorten the retention.
+    """
+    if caller is None or not caller.app:
+        return
+    app, state, cluster = caller.app, context.controller.state, context.nodes.apps
+    deployments = (cluster.registry.apps.get(app) if cluster else None, state.deployments.get(app))
+    number = next((deployment.current for deployment in deployments if deployment and deployment.current), 0)
+    current = release_of(state, app, number)
+    declared_before = {name for release in releases_of(state, app) for name in release.spec.topics}
+    names = newly_declared(current.spec if current else None, spec)
+    for name, actual in (await actual_topics(context.home, context.broker, names)).items():
+        if actual is None:
+            raise Unavailable(f"cannot check whether the topic {name} exists", hint="try again when the broker is up")
+        if name not in declared_before or adoption_risks(actual, spec.topics[name]):
+            hint = "choose another name, or ask an administrator to deploy this declaration once"
+            raise Denied(
+                f"cannot declare the topic {name}: it already exists, and your grant is limited to the app {app}",
+                hint="use a node that runs the app" if number and current is None else hint,
+                code="other_app",
+            )
 
 
 def _as_planned(change: Change, unit: UnitSpec | None) -> Change:

@@ -49,7 +49,7 @@ async def catch_up(context: ApiContext, *, other_nodes: bool = False) -> None:
             record = ChangeRecord(
                 request.id, request.at, request.by, "apply", "done", request=request.id, git=origin.git
             )
-            record.plan = await record_plan(context, applied.old, applied.new)
+            record.plan = await record_plan(context, applied.old, applied.new, is_applied=True)
             attribute(record, origin)
             await changes.add(record)
     for id, record in list(changes.accepted.items()):

@@ -14,6 +14,7 @@ from urllib.parse import unquote
 import msgspec
 from starlette.responses import Response
 
+from headworks.config.differences.adopted_topics import newly_declared, with_adoption_risks
 from headworks.config.differences.compare import changed_settings
 from headworks.config.known_secrets import redactor_for_plan
 from headworks.foundation.http_client import ORIGIN_HEADER
@@ -27,6 +28,7 @@ from headworks.system.api.endpoints import Endpoint, Http
 from headworks.system.api.history.recorded_endpoints import DESCRIPTIONS, NOT_RECORDED, Description
 from headworks.system.api.request_body import caller_of, is_for_units, is_set
 from headworks.system.changes.recorder import DATA_ACTIONS, UNIT
+from headworks.system.processes.actual_topics import actual_topics
 
 Route = Callable[[Http], Awaitable[Response]]
 _current: ContextVar[ChangeRecord] = ContextVar("change")
@@ -49,13 +51,18 @@ def recorded(context: ApiContext, declared: Endpoint, route: Route) -> Route:
     return record_call if is_recorded(declared) else route
 
 
-async def record_plan(context: ApiContext, old: PlatformSpec | None, new: PlatformSpec) -> list[SettingChange]:
+async def record_plan(
+    context: ApiContext, old: PlatformSpec | None, new: PlatformSpec, *, is_applied: bool = False
+) -> list[SettingChange]:
     """Compare two configurations, and attach the redacted result to the change in progress."""
     home = Path(context.home)
     try:
         settings = await asyncio.to_thread(lambda: changed_settings(old, new, redactor_for_plan(home, old, new)))
     except (ValueError, LookupError) as error:  # a spec that no file produced; it must remain possible to replace it
         settings = [SettingChange("plan", None, f"unavailable ({type(error).__name__})")]
+    if not is_applied:
+        actual = await actual_topics(context.home, context.broker, newly_declared(old, new))
+        settings = with_adoption_risks(settings, actual, new.topics)
     attach_plan(settings)
     return settings
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
+from headworks.config.differences.adopted_topics import ActualTopics
 from headworks.core.releases.deployed_apps import topics_by_release
 from headworks.errors import Conflict, NotFound, Refused, Unavailable
 from headworks.model.specs import TopicSpec
@@ -18,6 +19,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, unit_of
 from headworks.system.nodes.membership import ONE_NODE
+from headworks.system.processes.actual_topics import actual_topics
 
 if TYPE_CHECKING:
     from headworks.system.nodes.topics.cluster_topics import ClusterTopics
@@ -44,10 +46,11 @@ class Topics(msgspec.Struct, frozen=True):
     other: dict[str, TopicSpec] = {}
     node: str = ""  # that stores the topics, if it is not this one
     links: dict[str, str] = {}  # by local address: the node whose topics it proxies
+    actual: ActualTopics | msgspec.UnsetType = msgspec.UNSET  # the retention of the topics named in `actual`
     schema: str = "hw.topics/1"
 
 
-@endpoint("GET", "/v1/topics", role="viewer")
+@endpoint("GET", "/v1/topics", role="viewer", query=("actual*",))
 async def topics(context: ApiContext, http: Http) -> Topics:
     """Get the broker's location and the declared topics."""
     broker, declared = context.broker, context.topics
@@ -57,6 +60,8 @@ async def topics(context: ApiContext, http: Http) -> Topics:
     response = Topics(
         bootstrap, broker.engine, state, restarts, faults, declared.specs, problem, declared.away, node=node
     )
+    if names := http.query_params.getlist("actual"):
+        response = msgspec.structs.replace(response, actual=await actual_topics(context.home, broker, names))
     link, storing = bootstrap if node else broker.topic_place.shared_address, broker.topic_place.node
     return msgspec.structs.replace(
         response, links={link: storing} if link and storing and not broker.topic_place.kafka else {}

@@ -46,7 +46,7 @@ from headworks.model.events import ReleasePrepared
 from headworks.model.keys import name_in
 from headworks.model.leases import UnitHolder
 from headworks.model.placement import may_move, same_placement
-from headworks.model.releases import Release
+from headworks.model.releases import FROM_CHECKOUT, Release
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Request, State
 from headworks.model.trigger_input import EVENTS_TOPIC
@@ -265,6 +265,8 @@ class ClusterApps:
         ]
         reserved = await self.share.orphans.highest_number(app)
         same = [number for number in same if not known[number].alone and number > reserved]
+        if FROM_CHECKOUT in release.source:  # a return to earlier files must record its own commit
+            same = [number for number in same if number == registry.apps.get(app, ClusterApp()).current]
         used = max((other.number for other in releases_of(state, app)), default=0)
         number = same[-1] if same else registry.new_number(app, max(used, reserved))
         await self._prepared(release, number)
