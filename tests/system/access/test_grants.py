@@ -109,6 +109,9 @@ def test_a_deployer_changes_only_the_secrets_of_the_app(here: Site, deployer: st
                 call_as(here, deployer, method, f"/v1/secrets/{name}", {"value": "x"})
     for name in ("web", "new", "new"):
         call_as(here, deployer, "PUT", f"/v1/secrets/{name}", {"value": f"{SECRET}-{name}"})
+    for name in ("acme-account.key", "blog.test.pem"):
+        with pytest.raises(Denied):
+            call_as(here, deployer, "PUT", f"/v1/secrets/{name}", {"value": "x"})
     call_as(here, deployer, "DELETE", "/v1/secrets/new")
     Client(here.home).call("PUT", "/v1/secrets/new", {"value": "of-the-administrator"})
     with pytest.raises(Denied):

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from headworks.errors import Denied, Unavailable
+from headworks.model.proxy import ACCOUNT_SECRET
 from headworks.names import app_of, split_node
 from headworks.roles import includes, name_in_app, outside_app
 from headworks.system.api.access.caller import Caller
@@ -174,7 +175,8 @@ async def _check_secret(call: ApiCall) -> None:
         raise Unavailable(f"cannot check which apps use the secret: {silent[0]} is unavailable", hint=hint)
     copies = [secrets[name] for secrets in (on_servers | on_edges).values() if name in secrets]
     users = [user for copy in copies for user in copy.used_by]
-    is_new = not users and not any(copy.exists for copy in copies)
+    is_for_proxy = name == ACCOUNT_SECRET or name.endswith(".pem")  # it finds these by name
+    is_new = not is_for_proxy and not users and not any(copy.exists for copy in copies)
     if not is_new and not _is_own_secret(call, name, users):
         raise outside_app(f"change the secret {name[:80]}, which does not belong to your app alone", call.caller.app)
 
