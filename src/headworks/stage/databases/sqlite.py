@@ -138,6 +138,9 @@ def _translate_error(message: str, error: sqlite3.Error) -> Error:
         return Unavailable(
             message, hint="another process has a transaction open; if it is suspended, resume or stop it"
         )
+    if str(error) == "unable to open database file":
+        hint = "its directory must exist and be writable; with `data: true`, the stage can write to `${data_dir}`"
+        return Unavailable(message, hint=hint)
     if "ON CONFLICT clause does not match" in str(error):
         return Conflict(message, code=NO_UNIQUE_INDEX)
     is_permanent = (

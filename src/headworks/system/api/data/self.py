@@ -23,7 +23,7 @@ from headworks.model.specs import UnitSpec
 from headworks.model.stage_home import StageHome
 from headworks.model.stages import group_of, is_topic
 from headworks.model.state import State
-from headworks.system import stage_history, stage_memory
+from headworks.system import stage_history, stage_memory, stage_wiring
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, content, unit_of
@@ -98,7 +98,10 @@ async def stage(context: ApiContext, http: Http) -> OwnStage:
     spec = state.spec_of(instance) if instance is not None else None
     if spec is None or spec.stage is None:
         raise NotFound("cannot look up the stage configuration: this unit is not currently a stage")
-    return OwnStage(spec.stage.wiring, _topic_writers(state), _stage_home(context, spec))
+    wiring = spec.stage.wiring
+    if state.spec is not None and stage_wiring.unresolved_stages(wiring):
+        wiring = await asyncio.to_thread(stage_wiring.resolved_wiring, context.home, state.spec, wiring)
+    return OwnStage(wiring, _topic_writers(state), _stage_home(context, spec))
 
 
 def _stage_home(context: ApiContext, unit: UnitSpec) -> StageHome:
