@@ -2,7 +2,7 @@
 
 Each data directory or release is listed first and copied afterwards. If every file still matches the listing after it
 was read, the copy holds these files as they were when the listing ended. Every other file is reported as changed.
-SQLite databases are copied under a read transaction instead.
+SQLite databases are copied under a read transaction instead, and Parquet archives up to one of their commits.
 
 Files that a container has given to subordinate IDs are saved as the platform's own, with a list of their owners. The
 next container that mounts them applies that list, so they can be restored on a machine with other subordinate IDs.
@@ -28,6 +28,7 @@ from headworks.native.files import change_time, is_artifact, read_at
 from headworks.operations.backup.archive import CHUNK_BYTES, Archive, Entry
 from headworks.operations.backup.exclusions import Exclusions
 from headworks.operations.backup.instant import open_file
+from headworks.operations.backup.parquet_archives import ParquetArchives
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.selection import USER_TOPS
 from headworks.store.sqlite.live_copy import HEADER, SIDECARS, copy_database
@@ -48,6 +49,7 @@ class UserFiles:
         self._home, self._archive, self._report = home, archive, report
         self._exclusions, self._data_dirs = exclusions, data_dirs
         self._sidecars: set[str] = set()  # journals of the databases that were copied
+        self._parquet = ParquetArchives(home)
         self._links: list[str] = []
         self._changed_at = 0.0  # the latest change in the current tree
         self.saved_roots = [os.path.realpath(home)]
@@ -56,7 +58,7 @@ class UserFiles:
 
     def save(self, instant_at: float = math.inf) -> None:
         """Add all apps and volumes to the archive, and report the data that has changed since the instant."""
-        with closing(self._files):
+        with closing(self._files), closing(self._parquet):
             self._save_roots(instant_at)
             for name in self._links:
                 self._check_link(name)
@@ -94,6 +96,8 @@ class UserFiles:
             try:
                 status = self._status(name)
                 children = self._files.attempt(os.listdir, self._home / name) if stat.S_ISDIR(status.st_mode) else []
+                if children:
+                    children = self._parquet.settle(name, children)
             except (FileNotFoundError, NotADirectoryError):
                 if os.path.islink(self._home / name):
                     self._report.omit(name, f"broken symlink to {os.readlink(self._home / name)}")
@@ -127,6 +131,9 @@ class UserFiles:
         elif stat.S_ISLNK(status.st_mode):
             self._archive.add_link(name, self._as_saved(status), self._files.attempt(os.readlink, path))
             self._links.append(name)
+        elif (captured := self._parquet.captured.get(name)) is not None:
+            captured.stat = self._as_saved(captured.stat)
+            self._archive.add_file(captured, may_shrink=True)
         elif stat.S_ISREG(status.st_mode) and name not in self._sidecars:
             is_own = owner is None and os.access(path, os.R_OK)
             if not is_own or not self._archive.refer(name, status):
