@@ -12,7 +12,7 @@ from headworks.model.actions import Spawn
 from headworks.model.leases import TaskRecord
 from headworks.model.placement import NodeChoice
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.state import Exit, Instance, Now, Run, Start, State, Status
+from headworks.model.state import Exit, Instance, Now, Request, Run, Start, State, Status, Verb
 from headworks.model.triggers import Every, OnStart
 
 ANY = NodeChoice()
@@ -118,3 +118,35 @@ def test_all_monotonic_timestamps_are_shifted() -> None:
     for kind in (Instance, Run, Start):
         instants = {name for name in kind.__struct_fields__ if name.endswith(("_at", "_until"))} - others
         assert instants <= {*STEADY[kind.__name__]}, kind
+
+
+def asked(verb: Verb) -> e.Requested:
+    return e.Requested(Request(verb, verb, ("a/t",), "ada", 1000.0))
+
+
+def holding_node() -> State:
+    return step(node(TASK), [e.UnitLeased("a/t", 1, "n1:0"), asked("hold")], now(1001)).state
+
+
+@pytest.mark.parametrize(("verbs", "is_held"), [((), True), (("unhold",), False), (("unhold", "hold"), True)])
+def test_an_unhold_before_the_takeover_overrides_the_recorded_hold(verbs: tuple[Verb, ...], is_held: bool) -> None:
+    record = record_of(holding_node(), TASK, "n1", now(1001))
+    state = step(node(TASK), [asked(verb) for verb in verbs], now(1002)).state
+    turn = step(state, [e.UnitLeased("a/t", 2, "n2:1", record)], now(1003))
+    (message,) = (note.text for note in turn.events if note.kind == "TaskMoved")
+    assert turn.state.instances["a/t"].held == message.endswith("is still held") == is_held
+    assert all(request.status != "open" for request in turn.state.requests.values())
+    assert bool(spawned(step(turn.state, [], now(1010)))) is not is_held
+
+
+@pytest.mark.parametrize(
+    ("event", "status", "result"),
+    [
+        (e.ConfigApplied(PlatformSpec("p", {})), "failed", "repeat `hw unhold a/t`"),
+        (e.UnitLeased("a/t", 2, "n1:0"), "done", "no longer held"),
+    ],
+)
+def test_an_unhold_without_the_lease_fails_if_the_task_leaves(event: e.Event, status: str, result: str) -> None:
+    state = step(holding_node(), [e.LeaseLost("a/t", "it moves"), asked("unhold")], now(1002)).state
+    request = step(state, [event], now(1003)).state.requests["unhold"]
+    assert request.status == status and result in request.result

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from headworks.core.apply_config import rearmed
 from headworks.core.draft import Draft, put_instance, put_request, put_trigger_state, record_event
+from headworks.core.supervision.operator_requests import repeat_unhold
 from headworks.model.events import RunEnded
 from headworks.model.leases import TaskRecord
 from headworks.model.specs import UnitSpec
@@ -61,11 +62,16 @@ def continue_task(draft: Draft, spec: UnitSpec, record: TaskRecord, tenure: str,
             put_request(draft, request)
     for instance in record.instances:
         if instance.name in draft.instances and spec.has_instance(instance.name):
-            yield from _continue_instance(draft, instance, record, ahead_s)
-    record_event(draft, "TaskMoved", spec.full_name, now, f"{spec.full_name} moved to this node from {record.node}")
+            yield from _continue_instance(draft, instance, record, ahead_s, now)
+    text = f"{spec.full_name} moved to this node from {record.node}"
+    if any(draft.instances[name].held for name in spec.instance_names()):
+        text += " and is still held"
+    record_event(draft, "TaskMoved", spec.full_name, now, text)
 
 
-def _continue_instance(draft: Draft, recorded: Instance, record: TaskRecord, ahead_s: float) -> Iterator[RunEnded]:
+def _continue_instance(
+    draft: Draft, recorded: Instance, record: TaskRecord, ahead_s: float, now: Now
+) -> Iterator[RunEnded]:
     local = draft.instances[recorded.name]
 
     def localized(run: Run | None) -> Run | None:
@@ -83,6 +89,8 @@ def _continue_instance(draft: Draft, recorded: Instance, record: TaskRecord, ahe
         recent=recent, number=max(recorded.number, local.number), held=recorded.held or local.held, keeps="",
     )  # fmt: skip
     put_instance(draft, new)
+    if not local.held:
+        repeat_unhold(draft, new.name, now)
     if run is not None:
         yield RunEnded(run.id, Exit(known=False, detail=f"node {record.node} failed"))
 

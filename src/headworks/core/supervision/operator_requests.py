@@ -321,6 +321,20 @@ def _change(draft: Draft, instance: Instance, request: Request, now: Now) -> Non
         put_instance(draft, instance, up=service, failures=0, recent=(), starts=starts)
 
 
+def repeat_unhold(draft: Draft, name: str, now: Now) -> None:
+    """Apply the open `unhold` requests to an instance whose state has just arrived from another node."""
+    for request in draft.requests.values():
+        if request.verb == "unhold" and request.status == "open" and name in request.targets:
+            _change(draft, draft.instances[name], request, now)
+
+
+def _unhold_awaits_lease(state: State, spec: UnitSpec, instance: Instance) -> bool:
+    """The hold of a movable task is part of its record, which only the holder of the lease can write."""
+    is_running = instance.run is not None and instance.run.stop_at is None  # so its record has no hold
+    has_lease = spec.full_name in state.leases and state.leases[spec.full_name].token != 0
+    return spec.kind == "task" and spec.leased and not has_lease and not is_running
+
+
 def _idle_reason(instance: Instance) -> str:
     """The reason to show for an idle task that is not held: the outcome of its last run."""
     last = instance.last
@@ -396,6 +410,8 @@ def _target_result(state: State, request: Request, name: str) -> tuple[bool, str
     spec = None if instance is None else state.unit(instance.unit)
     if request.verb in _UNIT_ANSWERS and spec is not None:
         return True, f"{name} {_UNIT_ANSWERS[request.verb](spec)}"
+    if request.verb == "unhold" and (instance is None or (spec is None and instance.run is None)):
+        return False, f"{name} is no longer on this node (if it has moved, repeat `hw unhold {name}`)"
     if instance is None or request.verb in _UNIT_ANSWERS:
         return request.verb in {"stop", "hold"}, f"{name} is no longer in the configuration"
     if request.verb in {"stop", "hold"}:
@@ -406,6 +422,8 @@ def _target_result(state: State, request: Request, name: str) -> tuple[bool, str
         return _reload_result(spec, instance, request)
     if instance.held:
         return False, f"{name} is held (release it with `hw unhold {name}`)"
+    if request.verb == "unhold" and spec is not None and _unhold_awaits_lease(state, spec, instance):
+        return None
     if spec is None or (request.verb == "unhold" and spec.kind == "task"):
         return True, f"{name} is no longer held{_interrupted_note(state, spec, instance)}"
     if request.verb == "unhold" and not instance.up:
