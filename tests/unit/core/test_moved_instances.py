@@ -10,9 +10,10 @@ from headworks.core.turn import step
 from headworks.model import events as e
 from headworks.model.assignments import AppAssignment, AppReport, PlacedUnit
 from headworks.model.placement import Here, NodeChoice
+from headworks.model.remote_dependencies import Reached, RemoteUnits
 from headworks.model.specs import Ready, UnitSpec
 from headworks.model.state import Exit, Now, Request, State, Verb
-from headworks.model.triggers import Hours, Manual
+from headworks.model.triggers import After, Every, Hours, Manual, OnStart, StoreChange, Trigger
 from headworks.schedules.calendar import Window
 from support.releases import release, service, task
 from support.shared_apps import ModelCluster
@@ -156,3 +157,32 @@ def test_the_hold_of_a_task_without_a_lease_is_reported() -> None:
     node.gets(AppAssignment(1, {"load": (2,)}))
     node.ask("hold", "load.2")
     assert node.report().on_hold == ("load.2",)
+
+
+def loaded(number: int, hour: float) -> e.RemoteUnitsSeen:
+    run = Reached(f"shop/load#{number}", hour * HOUR_S, "", serial=number)
+    return e.RemoteUnitsSeen(RemoteUnits("store", reached={"shop/load/succeeded": run}))
+
+
+@pytest.mark.parametrize("has_sibling", [False, True])
+@pytest.mark.parametrize("other", [Manual(), OnStart(), StoreChange("/jobs"), Every(9 * HOUR_S, pause=True)])
+def test_a_triggered_service_stays_stopped_across_moves_until_the_next_event(other: Trigger, has_sibling: bool) -> None:
+    units = replace(WEB, triggers=(After({"shop/load": "succeeded"}), other)), task("load", 1)
+    node = OneNode(*units)
+    node.gets(AppAssignment(1, {"web": (1, 2)}))
+    assert not node.report().stopped
+    node.tell(loaded(1, hour=11))
+    assert node.running() == {"web.1", "web.2"}
+    node.ask("stop", "web.1")
+    for hour in (13, 14):
+        report = node.report()
+        node = OneNode(*units, hour=hour)
+        if has_sibling:
+            node.gets(AppAssignment(1, {"web": (2,)}, came_started=report.started))
+        node.gets(AppAssignment(1, {"web": (1, 2)}, came_stopped=report.stopped, came_started=report.started))
+        node.tell(loaded(1, hour=11))
+        node.tell(e.BootSeen(2, {}))
+        node.until(hour + 0.5)
+        assert node.running() == {"web.2"}
+    node.tell(loaded(2, hour=14.5))
+    assert node.running() == {"web.1", "web.2"} and not node.report().stopped

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Set
 
 from msgspec.structs import replace
 
+from headworks.core.cluster.moved_stops import ARRIVED_STOPPED
 from headworks.core.cluster.placement import assignment_of
 from headworks.core.draft import Draft, put_deployment, put_instance, put_release, put_trigger_state, record_event
 from headworks.core.releases.apply_upgrade import use_release
@@ -25,7 +26,7 @@ from headworks.model.placement import Assignments, Here, may_move
 from headworks.model.releases import Deployment, Release, Rollout
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now, State, TriggerState
-from headworks.model.triggers import OnStart
+from headworks.model.triggers import After, OnStart
 from headworks.schedules.windows import is_open
 
 NAMED_MAX = 10  # instances listed in a message
@@ -109,8 +110,13 @@ def assignment_applied(draft: Draft, event: AssignmentApplied, now: Now) -> None
         put_instance(draft, draft.instances[name], held=event.held or name in held)
     stopped = {f"{app}/{name}" for name in event.came_stopped} - existing
     for unit in [draft.unit(f"{app}/{name}") for name in event.units]:
-        if unit is not None and inherits_stop(unit):
+        if unit is None or unit.kind != "service":
+            continue
+        own_stopped = stopped.intersection(unit.instance_names())
+        if inherits_stop(unit) or (own_stopped and OnStart() in unit.triggers):
             _inherit_desired_state(draft, unit, existing, stopped, now)
+        if own_stopped:
+            _stop_until_next_event(draft, unit, own_stopped, now)
     for name in sorted(({f"{app}/{name}" for name in event.came_started} & draft.instances.keys()) - existing):
         put_instance(draft, draft.instances[name], up=True)
     named = sorted(_instances(event.units))
@@ -145,9 +151,17 @@ def _inherit_desired_state(draft: Draft, unit: UnitSpec, existing: Set[str], sto
     else:
         put_trigger_state(draft, fired)
     for name in names:
-        instance = draft.instances[name]
-        reason = "stopped on its previous node" if name in stopped else instance.reason
-        put_instance(draft, instance, up=is_due and name not in stopped, reason=reason)
+        put_instance(draft, draft.instances[name], up=is_due and name not in stopped)
+
+
+def _stop_until_next_event(draft: Draft, unit: UnitSpec, stopped: Set[str], now: Now) -> None:
+    """The cursor of an `after` trigger keeps earlier runs, which are new to this node, from starting the instances."""
+    for name in sorted(stopped):
+        put_instance(draft, draft.instances[name], up=False, reason=ARRIVED_STOPPED)
+    cursors = {str(number): now.wall for number, trigger in enumerate(unit.triggers) if isinstance(trigger, After)}
+    if cursors:
+        trigger_state = draft.trigger_states[unit.full_name]
+        put_trigger_state(draft, replace(trigger_state, cursors=trigger_state.cursors | cursors))
 
 
 def _instances(units: Mapping[str, Here]) -> list[str]:

@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from headworks.core.cluster.apply_assignment import inherits_start, inherits_stop, reassigned, restricted
+from headworks.core.cluster.moved_stops import is_stopped_by_operator
 from headworks.core.cluster.placement import matches
 from headworks.core.cluster.remote_dependencies import waits_for
 from headworks.core.releases.deployed_apps import release_of
@@ -212,9 +213,12 @@ def _stopped_instances(state: State, app: str) -> Iterator[tuple[str, float | No
         unit, trigger_state = state.unit(instance.unit), state.trigger_states.get(instance.unit)
         if instance.up or unit is None or trigger_state is None or unit.app != app:
             continue
-        if not inherits_stop(unit) or not unit.has_instance(instance.name):
+        if not unit.has_instance(instance.name):
             continue
-        if (hours := hours_of(unit)) is None:
+        if not inherits_stop(unit):
+            if inherits_start(unit) and is_stopped_by_operator(instance):
+                yield split_app(instance.name)[1], None
+        elif (hours := hours_of(unit)) is None:
             if trigger_state.platform_start:
                 yield split_app(instance.name)[1], None
         elif (cursor := trigger_state.cursors.get(hours.place)) is not None and is_open(hours.window, cursor):

@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from itertools import groupby, islice
 
 from headworks.core.cluster import remote_dependencies
+from headworks.core.cluster.moved_stops import arrived_stopped
 from headworks.core.scheduling import clock_steps, data_triggers
 from headworks.core.scheduling.clock_steps import LATE_S_MAX, REWIND_S_MIN, awaits_clock, corrected_cursor
 from headworks.core.scheduling.fire_times import (
@@ -223,16 +224,21 @@ def _decide_after(
         for name in needed
         if (run := trigger_state.seen.get(f"{number}:{name}")) and _fresh(state, name, trigger, now)
     }
+    arrived_at = trigger_state.cursors.get(str(number), -math.inf)  # of instances that moved here stopped
+    has_new_run = bool(seen)
     for name, reached in others.items():
         remote_run = remote_dependencies.unhandled_run(state, spec, trigger_state, reached)
         if remote_run is not None and (trigger.within_s is None or now.wall - remote_run.at <= trigger.within_s):
             seen[name] = remote_run.run
+            has_new_run = has_new_run or remote_run.at > arrived_at
     if not seen or (not trigger.any and len(seen) < len({*needed, *others})) or _all_held(state, spec):
         return
     yield ResetTrigger(spec.full_name, number)
     runs = tuple(seen.values())
     start = Start(f"after {', '.join(runs)}", now.steady, one_off=True, after=runs)
-    yield from _requests(state, spec, trigger.overlap, start)
+    for request in _requests(state, spec, trigger.overlap, start):
+        if has_new_run or not arrived_stopped(state.instances[request.instance]):
+            yield request
 
 
 def _fresh(state: State, name: str, trigger: After, now: Now) -> bool:
@@ -277,6 +283,7 @@ def after_pause(state: State, spec: UnitSpec, trigger: Every, now: Now) -> float
     ):
         return None
     ended = [instance.last.ended_at for instance in instances if instance.last and instance.last.ended_at]
+    ended += [instance.since_at for instance in instances if arrived_stopped(instance)]
     return now.wall + (max(ended) + trigger.every_s - now.steady) if ended else now.wall
 
 
