@@ -32,7 +32,19 @@ class SettingChange(Struct, frozen=True):
         """Whether this is `apps.APP.SECTION.UNIT.files`, the digest that almost every release changes."""
         return self.key.startswith("apps.") and self.key.split(".")[4:] == ["files"]
 
+    @classmethod
+    def missing_plan(cls, reason: str) -> SettingChange:
+        """The only entry of a plan that could not be computed."""
+        return cls("plan", None, f"unavailable ({reason})")
+
+    @property
+    def is_missing_plan(self) -> bool:
+        """Whether this is the result of `missing_plan`."""
+        return self.key == "plan"
+
     def __str__(self) -> str:
+        if self.is_missing_plan:
+            return f"plan: {self.new}"
         suffix = " (changed)" if self.old == self.new else ""
         return f"{self.key}: {self.old or '(none)'} → {self.new or '(none)'}{suffix}"
 

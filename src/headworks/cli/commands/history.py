@@ -179,6 +179,8 @@ def _change_lines(event: EventShape, display: Display, *, with_plans: bool) -> I
         return
     plan, git, omitted = settings_in(change.get("plan", ())), change.get("git", {}), change.get("omitted", 0)
     notes = [pluralize(len(plan) + omitted, "setting")] if plan else []
+    if any(setting.is_missing_plan for setting in plan):
+        notes = ["plan unavailable"]
     notes += [f"commit {git['commit'][:10]}{' with uncommitted changes' if git['dirty'] else ''}"] if git else []
     notes += [f"on {event['node']}"] if "node" in event else []
     text = event["text"] + (f" ({', '.join(notes)})" if notes else "")

@@ -34,6 +34,7 @@ from headworks.system.api.deployment.app_shapes import (
     WaveShape,
 )
 from headworks.system.api.deployment.release_plan import plan_waves, release_settings
+from headworks.system.api.history.recording import attach_plan
 from headworks.system.requests import validate_release
 
 if TYPE_CHECKING:
@@ -119,10 +120,13 @@ async def change(
         several.check_storage(app, release)
     redactor = await asyncio.to_thread(load_redactor, Path(context.home))
     before, after = [full_release(side) if side is not None else {} for side in (old, new)]
-    planned = (
-        [WaveShape(*wave) for wave in plan_waves(before, after, redactor, runs_tasks=not is_back)] if old or new else []
-    )
-    settings = await _settings(context, app, registry.apps[app].current, new) if new or not number else []
+    if number and new is None:
+        settings = _missing_plan("requested")
+    else:
+        settings = await _settings(context, app, registry.apps[app].current, new)
+    planned = []
+    if (old or new) and not any(setting.is_missing_plan for setting in settings):
+        planned = [WaveShape(*wave) for wave in plan_waves(before, after, redactor, runs_tasks=not is_back)]
     response = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned, settings)
     if body.plan:
         return response
@@ -136,7 +140,14 @@ async def change(
 async def _settings(context: ApiContext, app: str, current: int, new: Release | None) -> list[SettingChange]:
     """The changed settings. They are unknown on a node that has never prepared the current release."""
     old = release_of(context.controller.state, app, current)
-    return await release_settings(context, old, new) if old or not current else []
+    return await release_settings(context, old, new) if old or not current else _missing_plan("current")
+
+
+def _missing_plan(side: str) -> list[SettingChange]:
+    """Record why the change in progress has no plan."""
+    settings = [SettingChange.missing_plan(f"this node has not prepared the {side} release")]
+    attach_plan(settings)
+    return settings
 
 
 def _name(apps: ClusterApps, app: str) -> str:

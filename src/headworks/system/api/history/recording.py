@@ -59,7 +59,7 @@ async def record_plan(
     try:
         settings = await asyncio.to_thread(lambda: changed_settings(old, new, redactor_for_plan(home, old, new)))
     except (ValueError, LookupError) as error:  # a spec that no file produced; it must remain possible to replace it
-        settings = [SettingChange("plan", None, f"unavailable ({type(error).__name__})")]
+        settings = [SettingChange.missing_plan(type(error).__name__)]
     if not is_applied:
         actual = await actual_topics(context.home, context.broker, newly_declared(old, new))
         settings = with_adoption_risks(settings, actual, new.topics)
