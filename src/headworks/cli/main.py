@@ -81,7 +81,7 @@ COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
     "Apps and deployment": {
         "deploy": ("deploy", "Deploy an app from a directory or an archive."),
         "releases": ("apps", "List the releases of an app and their status."),
-        "rollback": ("apps", "Roll an app back to an earlier release."),
+        "rollback": ("apps", "Roll back an app, the configuration or Headworks itself."),
         "upgrade": ("apps", "Deploy an existing release, or control a rolling update."),
         "app": ("apps", "List, start, stop and remove apps."),
         "test": ("app_tests", "Run pipeline tests, or build and test an app."),

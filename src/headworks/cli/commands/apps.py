@@ -331,7 +331,7 @@ def _outcome_line(app: str, release: ReleaseShape) -> str:
 @upgrade_options
 @click.pass_obj
 def rollback(cli: CliContext, /, app: str | None, release: str | None, **options: Any) -> None:
-    """Roll an app back to an earlier release.
+    """Roll back an app, the configuration or Headworks itself.
 
     RELEASE defaults to the previous release. Units are updated in reverse deployment order. Release tasks do not run,
     so the earlier release must be compatible with any migrations applied since.
