@@ -367,7 +367,8 @@ def _change(cli: CliContext, app: str, verb: str, body: Answer, options: Answer)
     if options["only_plan"]:
         cli.show(deployment, plan_lines, lambda data: [data["to"]])
         return
-    for line in plan_lines(deployment, cli.display()) if cli.is_person and deployment["waves"] else ():
+    has_plan = deployment["waves"] or any(setting["key"] == "plan" for setting in deployment.get("settings", ()))
+    for line in plan_lines(deployment, cli.display()) if cli.is_person and has_plan else ():
         cli.message(line)
     if options["detach"]:
         cli.show(deployment, lambda data, _: [f"deploying {app} {data['to']}; run `hw app ls` to see the progress"])
@@ -404,6 +405,8 @@ def plan_lines(response: Upgrade, display: Display) -> list[str]:
         [head, *columns(["WAVE", "STEP", "UNIT", "REASON"], rows, display)] if rows else [f"{head}: no unit changes"]
     )
     settings = [item for item in settings_in(response.get("settings", ())) if not item.is_release_content]
+    if not rows and any(item.is_missing_plan for item in settings):
+        lines = [head]
     return [*lines, *setting_lines(settings, display)]
 
 
