@@ -674,23 +674,23 @@ def test_a_machine_behind_a_router_can_join(tmp_path: Path, kit: Path) -> None:
 @pytest.mark.timeout(900)
 def test_servers_recover_from_a_lost_first_node_as_documented(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (first, second):
-        roles = {"main": first, "edge-1": second, "edge-2": first}  # two machines play the three nodes of the manual
+        roles = {"main": first, "east": second, "west": first}  # two machines play the three nodes of the manual
 
         def run(name: str, command: str) -> str:
-            if command.startswith("hw node rm edge-2"):  # as the stand-in for `main`, it may still list edge-1
-                first.run("hw node rm edge-1 || :")
+            if command.startswith("hw node rm west"):  # as the stand-in for `main`, it may still list east
+                first.run("hw node rm east || :")
             return roles[name].run(f"cd /opt/kit; {command.removeprefix('sudo ')}")
 
         def recover(procedure: str) -> None:
             follow_manual(procedure, run)
-            wait_for(lambda: nodes(first) == {"edge-1": "up", "edge-2": "up"} == nodes(second), "both nodes")
+            wait_for(lambda: nodes(first) == {"east": "up", "west": "up"} == nodes(second), "both nodes")
             wait_for(lambda: serves(first) and serves(second), "the published service")
             assert not any((machine.root / "root/.headworks").exists() for machine in (first, second))
 
         for machine in (first, second):
             only_443(machine)
-        token = first.run("/opt/kit/boot.sh --node edge-2 2>&1").split()[-1]
-        second.run(f"/opt/kit/boot.sh --join {token} --node edge-1")
+        token = first.run("/opt/kit/boot.sh --node west 2>&1").split()[-1]
+        second.run(f"/opt/kit/boot.sh --join {token} --node east")
         deploy(first, "1.0")
         shutil.copytree(first.root / "srv/shop", second.root / "opt/kit/shop")
         first.run("cd /tmp && hw backup plant.tar.gz && install -m 600 plant.tar.gz /opt/kit")
