@@ -29,6 +29,11 @@ SEARCH_PATH = f"/usr/lib/wine:{os.environ['PATH']}"  # Debian's location of wine
 ENVIRONMENT = r"C:\Program Files\Headworks"
 PYTHON, HW = rf"{ENVIRONMENT}\Scripts\python.exe", rf"{ENVIRONMENT}\Scripts\hw.exe"
 COMMAND_S = 600
+DISABLED_MODULES = (
+    *("mscoree", "mshtml"),  # they start downloads
+    *("winemenubuilder.exe", "winedbg.exe"),  # they open dialogs
+    "mountmgr.sys",  # every `stat` would ask its process for the volume's serial number, which is several times slower
+)
 
 
 class Wine:
@@ -44,7 +49,7 @@ class Wine:
             "LC_ALL": "C.UTF-8",
             "WINEARCH": "win64",
             "WINEDEBUG": "-all",
-            "WINEDLLOVERRIDES": "mscoree=;mshtml=;winemenubuilder.exe=;winedbg.exe=",  # no downloads and no dialogs
+            "WINEDLLOVERRIDES": ";".join(f"{module}=" for module in DISABLED_MODULES),
             "WINEPATH": rf"{ENVIRONMENT}\Scripts",
             "WINEPREFIX": str(self.drive.parent),
         }
