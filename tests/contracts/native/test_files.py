@@ -81,6 +81,22 @@ def test_a_directory_replaces_an_empty_one(path):
     assert os.listdir(path) == ["child"]
 
 
+def test_a_directory_does_not_replace_one_with_content(path):
+    (path / "kept").mkdir(parents=True)
+    path.with_name("new").mkdir()
+    with pytest.raises(OSError, match="Zähler"):
+        files.replace_file(path.with_name("new"), path)
+    assert os.listdir(path) == ["kept"]
+
+
+def test_a_file_does_not_replace_a_directory(path):
+    path.mkdir()
+    path.with_name("new").touch()
+    with pytest.raises(OSError, match="Zähler"):
+        files.replace_file(path.with_name("new"), path)
+    assert path.is_dir()
+
+
 def test_a_file_can_be_truncated_under_a_reader(fd, path):
     os.write(fd, b"abcdef")
     with path.open("rb") as reader:
