@@ -12,6 +12,7 @@ from __future__ import annotations
 import math
 import os
 import re
+import shlex
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -328,7 +329,9 @@ def _check_shebang(declared: Declared, key_path: tuple[str | int, ...], path: st
     interpreter = os.fsdecode(words[0]) if words else ""
     if line.endswith(b"\r\n"):
         message = f"cannot execute `{os.path.basename(path)}`: it has Windows line endings"
-        declared.refuse(key_path, message, f"convert them with: sed -i 's/\\r$//' {os.path.normpath(path)}")
+        declared.refuse(
+            key_path, message, f"convert them with: perl -pi -e 's/\\r$//' {shlex.quote(os.path.normpath(path))}"
+        )
     elif interpreter.startswith("/") and not os.path.exists(interpreter):
         declared.refuse(
             key_path,
