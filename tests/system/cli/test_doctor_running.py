@@ -51,6 +51,7 @@ def test_doctor_checks_boot(here: Site) -> None:
     os.kill(boot, signal.SIGSTOP)
     try:
         assert troubles(here, "boot") == [f"the boot process (pid {boot}) is not responding"]
+        assert f"boot pid {boot}, system not responding" in here.hw("status").out
     finally:
         os.kill(boot, signal.SIGCONT)
 

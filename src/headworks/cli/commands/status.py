@@ -222,7 +222,8 @@ def platform_view(response: Platform, display: Display, details: Answer) -> list
     boot = response["boot"]
     version = f"Headworks {response['version']}; " if response.get("version") else ""
     uptime = f", running for {age(response['started_at'], display)}" if response.get("started_at") else ""
-    processes = f"boot {_process(boot.get('pid'))}, system {_process(response['system_pid'])}{uptime}"
+    system = "not responding" if "stale" in response and boot.get("pid") else _process(response["system_pid"])
+    processes = f"boot {_process(boot.get('pid'))}, system {system}{uptime}"
     lines.append(display.paint(f"  {version}home {response['home']}; {processes}", "dim"))
     if response.get("socket"):
         shared = [f"{app}/{name}" for app, names in response["shared"].items() for name in names]
