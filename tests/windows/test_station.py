@@ -11,8 +11,8 @@ from support.wine import PYTHON
 
 
 def test_the_station_collects_archives_and_raises_its_alarm(windows: WindowsSite) -> None:
-    windows.hw("init", "--example", "station")
-    windows.project /= "station"
+    windows.hw("init", "--example", "plant")
+    windows.project /= "plant"
     configuration = (windows.project / "platform.yaml").read_text().replace("15502", str(free_port()))
     windows.write("platform.yaml", configuration.replace("merge=daily", "merge=daily&every=2s"))
     assert "passed" in windows.hw("test").stdout

@@ -58,3 +58,16 @@ def test_averages_are_buffered_for_the_cluster_and_arrive_once(station: Site) ->
         arrived = wait_for(lambda: central.hw("topic", "tail", "station.minutes", "-n", "999", "--raw").out, "means")
     assert '"readings":' in arrived
     assert station.hw("topic", "tail", "minutes", "-n", "999", "--raw").out.startswith(arrived)
+
+
+@pytest.mark.nightly
+def test_the_classic_station_records_and_reports() -> None:
+    with site() as test_site:
+        directory = test_site.folder / "classic"
+        test_site.hw("init", "--example", "station", str(directory)).good()
+        file = directory / "platform.yaml"
+        file.write_text(file.read_text().replace("15502", str(free_port())))
+        test_site.hw("up", str(directory), "--wait").good()
+        wait_for(lambda: "level" in test_site.hw("topic", "tail", "plc.readings").out, "a reading")
+        test_site.hw("run", "rollup").good()
+        wait_for((test_site.home / "station/report.txt").exists, "the report")

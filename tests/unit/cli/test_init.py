@@ -73,11 +73,22 @@ def test_init_keeps_an_existing_schema(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_an_example_is_copied_whole(name: str, tmp_path: Path) -> None:
     answer = json.loads(call("--example", name, str(tmp_path / "new"), "--json").output)
-    expected = {file.removeprefix(f"examples/{name}/") for file in committed(f"examples/{name}")}
+    source = f"examples/{EXAMPLES[name].directory or name}"
+    expected = {file.removeprefix(f"{source}/") for file in committed(source)}
     assert {str(Path(file).relative_to(tmp_path / "new")) for file in answer["files"]} == expected
-    assert all(
-        (tmp_path / "new" / file).read_bytes() == (ROOT / "examples" / name / file).read_bytes() for file in expected
-    )
+    assert all((tmp_path / "new" / file).read_bytes() == (ROOT / source / file).read_bytes() for file in expected)
+
+
+def test_the_station_keeps_its_released_units_and_topics(tmp_path: Path) -> None:
+    call("--example", "station", str(tmp_path))
+    assert validate([tmp_path / "platform.yaml"]) == ()
+    document = yaml.safe_load((tmp_path / "platform.yaml").read_text())
+    assert [list(document[section]) for section in ("topics", "stages", "services", "tasks")] == [
+        ["plc.readings", "host.readings"],
+        ["plc-poller", "minutes"],
+        ["plc", "host-metrics", "recorder", "alarm"],
+        ["tables", "rollup", "report", "storm"],
+    ]
 
 
 def test_compiled_files_are_no_part_of_an_example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -90,7 +101,8 @@ def test_compiled_files_are_no_part_of_an_example(tmp_path: Path, monkeypatch: p
 
 
 def test_all_examples_are_listed() -> None:
-    assert {file.split("/")[1] for file in committed("examples")} == set(EXAMPLES)
+    directories = {example.directory or name for name, example in EXAMPLES.items()}
+    assert {file.split("/")[1] for file in committed("examples")} == directories
     listed = call("--list").output
     assert all(name in listed for name in EXAMPLES)
 

@@ -62,13 +62,18 @@ class Example(NamedTuple):
     about: str
     needs: str = ""
     connector_extras: tuple[str, ...] = ()
+    directory: str = ""  # in `examples`, if it differs from the name
 
 
-EXAMPLES = {
-    "station": Example(
+EXAMPLES = {  # scripts rely on the units and topics of a released example, so a redesign needs a new name
+    "plant": Example(
         "Modbus devices with history, an alarm and a dashboard",
         "connector extras",
         connector_extras=("modbus", "query"),
+        directory="station",
+    ),
+    "station": Example(
+        "polling, recording and monitoring a PLC", "pymodbus", connector_extras=("modbus",), directory="classic-station"
     ),
     "recorder": Example("your own programs that write and read a topic exactly once"),
     "pipeline": Example(
@@ -101,7 +106,7 @@ def init(cli: CliContext, directory: Path | None, example: str | None, listing: 
 
     \b
     hw init shop
-    hw init --example station
+    hw init --example plant
     """
     if listing:
         rows = [{"name": name, "about": entry.about, "needs": entry.needs} for name, entry in EXAMPLES.items()]
@@ -109,7 +114,7 @@ def init(cli: CliContext, directory: Path | None, example: str | None, listing: 
         return
     target = directory or Path(example or "")
     if example:
-        source = packaged("examples") / example
+        source = packaged("examples") / (EXAMPLES[example].directory or example)
         files = {
             file.relative_to(source): file.read_bytes()
             for file in sorted(source.rglob("*"))
