@@ -23,6 +23,7 @@ from headworks.connectors.servers import TLS_OPTIONS, server_problem
 from headworks.model.stages import Address
 
 FILTER_BYTES_MAX = 512  # of all filters, which are stored with the position
+BROKER_QUEUE = 1000  # the default limit of several brokers, in messages per session
 PLACEHOLDER = re.compile(r"\{([^{}/]+)\}")  # in the topic of a target
 _FILTER = re.compile(r"(?:(?:\+|[^/+#]*)/)*(?:[+#]|[^/+#]*)")
 _CLIENT_ID = re.compile(r"[!-~]{1,128}")
@@ -87,6 +88,11 @@ def _check_client_id(value: str) -> Problem | None:
     return None if _CLIENT_ID.fullmatch(value) else Problem("`client_id` must be 1 to 128 visible ASCII characters")
 
 
+def _check_broker_queue(value: str) -> Problem | None:
+    is_valid = re.fullmatch("[1-9][0-9]{0,8}", value)
+    return None if is_valid else Problem("`broker_queue` must be a number of messages from 1 to 999999999")
+
+
 def _check_version(value: str) -> Problem | None:
     return None if value in ("5", "3.1.1") else Problem(f"unsupported MQTT version `{value}`", "use 5 or 3.1.1")
 
@@ -102,7 +108,11 @@ SOURCES = tuple(
     Connector(
         scheme,
         "headworks.stage.devices.mqtt:MqttSource",
-        {**_OPTIONS, "also": Option(any_text, "For a source, further filters, separated by commas")},
+        {
+            **_OPTIONS,
+            "also": Option(any_text, "For a source, further filters, separated by commas"),
+            "broker_queue": Option(_check_broker_queue, "For a source, the broker's queue limit in messages"),
+        },
         _validate_source,
         guarantee="at least once for QoS 1 and 2, within the MQTT broker's queue limit",
         replayable=False,

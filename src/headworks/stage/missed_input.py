@@ -24,6 +24,7 @@ class Cause(Enum):
     REFUSED_REQUESTS = "requests refused with status 503"
     SATURATED_SECONDS = "seconds in which the MQTT session was saturated, so that the broker may have dropped messages"
     DROPPED_BY_BROKER = "messages that the MQTT broker has dropped, judging by its packet ids"
+    BURSTS = "bursts that may have overflowed the queue of the MQTT broker"
     OVERFLOWS = "overflows of a queue in the server"
     DROPPED_RECORDS = "records dropped because the topic was unavailable or too slow"
     RESTART_GAP = "readings missed while the stage was not running, at least"

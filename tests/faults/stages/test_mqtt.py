@@ -320,6 +320,21 @@ def test_a_queue_in_the_broker_counts_as_saturation(
     wait_for(is_saturated)
 
 
+@pytest.mark.parametrize(
+    ("options", "warns"), [pytest.param("", False, marks=pytest.mark.nightly), ("&broker_queue=100", True)]
+)
+def test_a_burst_is_counted_and_warns_at_a_declared_limit(hub: Mosquitto, start: Start, options, warns) -> None:
+    delivery = start(f"{hub.url}/#?version=3.1.1{options}")
+
+    def is_counted() -> bool:
+        hub.publish("a", range(1000))
+        deliver(delivery, delivery.progress.delivered + 1000)
+        return "bursts" in delivery.missed.totals
+
+    wait_for(is_counted)
+    assert ("may have overflowed" in delivery.missed.warning) == warns
+
+
 def test_messages_that_mosquitto_drops_are_counted(tmp_path: Path, start: Start) -> None:
     with mosquitto(tmp_path, "max_queued_messages 100") as hub:
         delivery, sent = start(f"{hub.url}/#", "?every=0s"), 3000

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from headworks.stage import missed_input
-from headworks.stage.devices.mqtt_overload import PacketIdGaps, Saturation
+from headworks.stage.devices.mqtt_overload import Bursts, PacketIdGaps, Saturation
 from headworks.stage.missed_input import CLEAR_S, MissedInput, PollSchedule
 
 
@@ -83,3 +83,22 @@ def test_gaps_in_packet_ids_are_counted_once(packet_ids: list[int], missing: int
     gaps = PacketIdGaps()
     gaps.observe(packet_ids)
     assert (gaps.take_missing(), gaps.take_missing()) == (missing, 0)
+
+
+@pytest.mark.parametrize(
+    ("window", "queued", "count"),
+    [
+        (32, [32] * 100, 1),
+        (32, ([32] * 30 + [3]) * 2, 2),
+        (32, ([32] * 10 + [3]) * 9, 0),
+        (1000, [100] * 50, 0),  # a steady flow that fills every batch
+        (1000, [1000], 1),
+    ],
+)
+def test_only_a_long_run_of_queued_messages_is_a_burst(window: int, queued: list[int], count: int) -> None:
+    bursts = Bursts(1000)
+    for messages in queued:
+        bursts.received(messages, 0.0)
+        bursts.received(window - messages, 0.3)
+        bursts.acknowledged(window)
+    assert (bursts.take_count(), bursts.take_count()) == (count, 0)

@@ -15,7 +15,7 @@ from contextlib import closing
 from math import inf
 from urllib.parse import parse_qsl, urlencode
 
-from headworks.connectors.mqtt import filters_in, without_share
+from headworks.connectors.mqtt import BROKER_QUEUE, filters_in, without_share
 from headworks.errors import Error
 from headworks.model.stage_home import StageHome
 from headworks.native.machine import machine_id
@@ -82,6 +82,8 @@ class MqttSource(LiveSource):
             raise
         self._report_duplicates(self._connection)
         self.missed.add(Cause.DROPPED_BY_BROKER, self._connection.gaps.take_missing())
+        if bursts := self._connection.bursts.take_count():
+            self._report_bursts(bursts)
         is_small = (
             0 < len(records) < SMALL_RECORDS and sum(len(record.value or b"") for record in records) < SMALL_BYTES
         )
@@ -89,6 +91,18 @@ class MqttSource(LiveSource):
             now = time.monotonic()
             self._linger_until = now + (BUSY_LINGER_S if now < self._busy_until else LINGER_S)
         return records
+
+    def _report_bursts(self, count: int) -> None:
+        """Without a declared limit, a burst may be harmless, so it raises no condition."""
+        is_declared = "broker_queue" in self._address.options
+        if not is_declared and Cause.BURSTS.name.lower() not in self.missed.totals:
+            log.warning(
+                "a burst may have lost messages if the broker of %s queues only about %d; "
+                "set the option `broker_queue` to its limit to monitor this",
+                self._address.shown,
+                BROKER_QUEUE,
+            )
+        self.missed.add(Cause.BURSTS, count, weight=float(is_declared))
 
     def _report_duplicates(self, connection: MqttConnection) -> None:
         """They are not dropped, because a new message may have the same packet ID and content."""

@@ -22,11 +22,12 @@ from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
+from headworks.connectors.mqtt import BROKER_QUEUE
 from headworks.errors import Unavailable
 from headworks.model.stages import Address
 from headworks.native import tcp
 from headworks.native.polling import is_readable, ready
-from headworks.stage.devices.mqtt_overload import FULL_SHARE_MIN, PacketIdGaps, Saturation
+from headworks.stage.devices.mqtt_overload import FULL_SHARE_MIN, Bursts, PacketIdGaps, Saturation
 from headworks.stage.devices.mqtt_packets import PUBACK, Message, PacketStream, acknowledgements
 from headworks.stage.devices.mqtt_window import InflightWindow
 from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, malformed
@@ -127,6 +128,7 @@ class MqttConnection:
         self._size_bytes = self._batch_records = self._batch_bytes = 0
         self.saturation = Saturation()
         self.gaps = PacketIdGaps()
+        self.bursts = Bursts(int(address.options.get("broker_queue", BROKER_QUEUE)))
         client.on_ping_response = self.saturation.responded
         self.window = InflightWindow()
         self._cause = "the connection was closed"
@@ -222,6 +224,7 @@ class MqttConnection:
         self._uncompleted.clear()
         self.window.acknowledged(time.monotonic())
         size = min(max(self.window.size or BATCH_RECORDS_MAX, WINDOW_MIN), BATCH_RECORDS_MAX)
+        self.bursts.acknowledged(size)
         fill = min(1.0, max(self._batch_records / size, self._batch_bytes / BATCH_BYTES_MAX))
         self._batch_records = self._batch_bytes = 0
         if fill >= FULL_SHARE_MIN:
@@ -283,6 +286,7 @@ class MqttConnection:
                 self._fingerprints.append((hash((packet_id, key, payload)), is_resent))
         if packet_ids:
             self.gaps.observe(packet_ids)
+            self.bursts.received(len(packet_ids), self.saturation.batch_idle_s)
             self.window.received(time.monotonic(), len(packet_ids))
         return packet_ids
 

@@ -7,6 +7,8 @@ from math import inf
 PERIOD_S, PERIOD_BATCHES_MIN = 5.0, 3  # over which saturation is judged
 PAUSE_S = 10.0  # between two batches: a quiet time, or an outage of the topic
 IDLE_SHARE_MAX, FULL_SHARE_MIN = 0.2, 0.7
+PROMPT_S = 0.05  # of idleness after an acknowledgement; a later message was not queued
+QUEUE_SHARE_MIN = 0.8  # of the broker's limit, because the count is an estimate
 PACKET_IDS = 0xFFFF
 CONSECUTIVE_MIN, GAP_MAX = 500, 30_000  # a larger step is a broker that reuses ids
 
@@ -20,6 +22,7 @@ class Saturation:
 
     def __init__(self) -> None:
         self._pings = 0  # without a response
+        self.batch_idle_s = 0.0  # since the last acknowledgement
         self._begin(-inf)
 
     def _begin(self, now: float) -> None:
@@ -39,9 +42,11 @@ class Saturation:
         """The stage had nothing to read."""
         if not self._pings:
             self._idle_s += seconds
+            self.batch_idle_s += seconds
 
     def acknowledged(self, fill: float, now: float) -> int:
         """Count a batch that filled this share of the window. Returns the length of a saturated period, or 0."""
+        self.batch_idle_s = 0.0
         if now - self._acknowledged_at > PAUSE_S:
             self._begin(now)
             return 0
@@ -54,6 +59,40 @@ class Saturation:
         is_full = self._fill >= FULL_SHARE_MIN * self._batches
         self._begin(now)
         return round(period_s) if is_busy and is_full else 0
+
+
+class Bursts:
+    """Finds runs of queued messages that are long enough to have filled the broker's queue.
+
+    A run is an upper bound of the queue's length, because messages are added while the queue drains.
+    """
+
+    def __init__(self, queue_max: int) -> None:
+        self._threshold = QUEUE_SHARE_MIN * queue_max
+        self._run = self._in_batch = self._count = 0
+        self._idle_s_max: float | None = None
+
+    def received(self, count: int, idle_s: float) -> None:
+        """Count QoS 1 messages that arrived after this much idleness in their batch."""
+        if self._idle_s_max is None:  # the wait for the connection is not idleness
+            self._idle_s_max = idle_s + PROMPT_S
+        if idle_s < self._idle_s_max:
+            self._count += self._run < self._threshold <= self._run + count
+            self._run += count
+            self._in_batch += count
+
+    def acknowledged(self, window: int) -> None:
+        """End a batch. If queued messages did not fill the window, the queue was empty."""
+        if self._in_batch < FULL_SHARE_MIN * window:
+            self._run = 0
+        if self._idle_s_max is not None:
+            self._idle_s_max = PROMPT_S
+        self._in_batch = 0
+
+    def take_count(self) -> int:
+        """The number of bursts since the previous call."""
+        count, self._count = self._count, 0
+        return count
 
 
 class PacketIdGaps:
