@@ -19,6 +19,7 @@ from headworks.foundation.timeline import (
     sample_clocks,
 )
 from headworks.home import Layout
+from headworks.system.clock_monitor import clock_conditions
 
 HOUR, DAY, YEAR = 3600.0, 86_400.0, 365 * 86_400.0
 START = 1_800_000_000.0
@@ -166,3 +167,15 @@ def test_without_a_ledger_the_clock_is_trusted(tmp_path: Path, content: bytes) -
     (tmp_path / Layout.TIMELINE).write_bytes(content)
     assert Timeline(tmp_path).now().age_s(time.time() - DAY) == pytest.approx(DAY, abs=HOUR)
     assert Moment.at(START).cutoff(DAY) == START - DAY
+
+
+@pytest.mark.parametrize(
+    ("downtime_s", "synchronised", "ids"), [(YEAR, False, ["clock:downtime"]), (YEAR, True, []), (3 * DAY, False, [])]
+)
+def test_a_long_unconfirmed_downtime_is_reported_before_it_counts(downtime_s, synchronised, ids) -> None:
+    machine = Machine(synchronised=True)
+    machine.boot(START + downtime_s, synchronised)
+    machine.run(DOWNTIME_SETTLE_S - 1)
+    assert [condition.id for condition in clock_conditions(machine.now)] == ids
+    machine.run(1)
+    assert not list(clock_conditions(machine.now))

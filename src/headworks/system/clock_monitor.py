@@ -25,6 +25,7 @@ from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
 
 CHECK_S = 5.0  # while the clock settles
+LONG_DOWNTIME_S = 30 * 86_400.0  # longer than a holiday
 SYNCHRONISE = "synchronise the clock with NTP"
 
 
@@ -75,7 +76,7 @@ class ClockMonitor:
 
 
 def clock_conditions(now: Moment) -> Iterator[Condition]:
-    """A stale clock, or a recent step. Ordinary downtime is neither."""
+    """A stale clock, a recent step, or a boot with a clock that may be far ahead."""
     if now.stale_until is not None:
         text = f"the machine booted with a stale clock, behind its last known time {_utc(now.stale_until)}"
         yield Condition("clock:stale", text, SYNCHRONISE, "timedatectl", kind=Kind.CLOCK)
@@ -83,6 +84,13 @@ def clock_conditions(now: Moment) -> Iterator[Condition]:
         direction = "forward" if now.jump.by_s > 0 else "back"
         text = f"the clock was set {direction} by {span(abs(now.jump.by_s))}; catch-up runs wait until it is stable"
         yield Condition("clock:step", text, f"if the time is wrong, {SYNCHRONISE}", "timedatectl", kind=Kind.CLOCK)
+    elif now.jump is not None and now.jump.at_boot and now.unconfirmed and now.jump.by_s >= LONG_DOWNTIME_S:
+        text = (
+            f"the unsynchronised clock shows a downtime of {span(now.jump.by_s)}, "
+            "which counts towards retention an hour after the start"
+        )
+        fix = f"if the time is wrong, {SYNCHRONISE} before data expires"
+        yield Condition("clock:downtime", text, fix, "timedatectl", kind=Kind.CLOCK)
 
 
 def suspended_schedules(state: State, wall: float) -> Iterator[Condition]:
