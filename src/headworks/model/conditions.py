@@ -74,7 +74,7 @@ class Kind(StrEnum):
     """A stage is [behind](../pipelines/stages.md#monitor-a-pipeline), it has [missed
     input](../devices/live-sources.md#missed-input), its result may be wrong, or it has [left the shared
     worker](../pipelines/tuning.md#worker-restarts). ID: `stage-delay:UNIT`, `stage-missed:UNIT`, `stage-warning:UNIT`,
-    `stage-worker`."""
+    `stage-query:UNIT`, `stage-worker`."""
     RULE = "rule"
     """The data violates an [alert rule](../devices/alert-rules.md). ID: `rule:NAME:KEY`."""
     DEAD_LETTERS = "dead-letters"

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from graphlib import CycleError, TopologicalSorter
 
 from headworks.errors import Refused
 from headworks.model.stages import StageSpec, without_topic_options
 from headworks.names import short
+
+_REPLICA = re.compile(r"[?&](upsert=|table=[^&]*\*)")
 
 
 def feeds(writer: StageSpec, reader: StageSpec) -> bool:
@@ -21,6 +24,16 @@ def reachable(specs: Mapping[str, StageSpec], roots: Iterable[str]) -> list[str]
     for name in names:  # the list grows
         names.extend([other for other, spec in specs.items() if other not in names and feeds(specs[name], spec)])
     return names
+
+
+def capture_before(specs: Mapping[str, StageSpec], name: str) -> str:
+    """A capturing stage whose records reach this stage, possibly itself; empty if there is none."""
+    return next((other for other, spec in specs.items() if spec.is_capture and name in reachable(specs, [other])), "")
+
+
+def reaches_replica(specs: Mapping[str, StageSpec], name: str) -> bool:
+    """Whether the results of a stage can reach an upsert target."""
+    return any(_REPLICA.search(target) for other in reachable(specs, [name]) for target in specs[other].targets)
 
 
 def downstream(specs: Mapping[str, StageSpec], roots: Iterable[str]) -> list[str]:

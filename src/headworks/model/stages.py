@@ -32,6 +32,7 @@ HANDOVER_STATES = ("leaving", "paused", "joining")  # likewise, while its chain 
 READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was changed: `stage/kafka/notes.py`
 FORMAT_FIELD = "$format"  # the entry of `StageSpec.fields` that stores the key `format`
 UNSENT_INCIDENT = "unsent incident: "  # starts the log line of an incident that the system process has not received
+QUERY_FACT, MIXED_QUERIES = "query", "mixed"  # a key in the memory of a stage, and its value after an edit
 _TO = ".to."  # between stage and target
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
 _LIKE_SHARED = re.compile(rf"\s*{SHARED}\s*[:/][\s:/]*(.*)", re.IGNORECASE | re.DOTALL)

@@ -26,6 +26,7 @@ from headworks.records.sql.statements import state_references
 from headworks.records.typed_records import NO_TYPES
 from headworks.stage import incidents
 from headworks.stage.capture.change_relay import ChangeRelay
+from headworks.stage.capture.query_watch import QueryWatch
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Ends, Source, Target
@@ -71,7 +72,7 @@ def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> li
         title = route.target.shown if route.target.is_shared else route.target.label
         deliveries.append(_delivery_of(title, ends, route))
         if not (spec.window_s or spec.rule):
-            deliveries[-1].relay = ChangeRelay(spec, route.target)
+            deliveries[-1].relay = ChangeRelay(spec, route.target, QueryWatch(spec.sql))
     return deliveries
 
 

@@ -6,6 +6,7 @@ import sqlite3
 from contextlib import closing
 
 import psycopg
+import pytest
 
 from support.ports import free_port
 from support.recipes import LOGIN, database, environment_of, service_site
@@ -51,3 +52,22 @@ def test_a_table_is_replicated_and_replayed_through_a_topic() -> None:
 
             app.execute("alter table t add note text default 'x'")
             wait_for(lambda: "is copied again" in here.hw("status").out, "the incident")
+
+
+@pytest.mark.nightly
+def test_an_edited_query_file_is_reported_until_a_replay() -> None:
+    stage = '{from: "service:db?table=t&capture=changes", sql: "${file:q.sql}", to: "sqlite:r.db?table=t&upsert=id"}'
+    with service_site() as here:
+        here.up(base := database(free_port()) + f"  api: {{{LOGIN}}}\n")
+        with psycopg.connect(environment_of(here, "api")["DATABASE_URL"], autocommit=True) as app:
+            app.execute("create table t (id int primary key, n int); insert into t values (1, 1), (2, 2)")
+            (here.folder / "q.sql").write_text("select id, n from records")
+            here.up(f"{base}stages: {{copy: {stage}}}")
+            with closing(sqlite3.connect(wait_for(lambda: next(here.root.rglob("r.db"), None)))) as replica:
+                wait_for(lambda: replica.execute("select n from t").fetchall() == [(1,), (2,)], "the snapshot")
+            (here.folder / "q.sql").write_text("select id, 2 * n as n from records")
+            here.hw("restart", "copy").good()
+            app.execute("update t set n = 5 where id = 1")
+            wait_for(lambda: "mixes old and new" in here.hw("status").good().out, "the warning", timeout_s=120)
+            here.hw("stage", "replay", "copy", "--from", "earliest", "--yes").good()
+            wait_for(lambda: "mixes old and new" not in here.hw("status").out, "its end", timeout_s=120)

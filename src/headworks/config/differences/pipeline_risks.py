@@ -9,11 +9,10 @@ from msgspec.structs import replace
 
 from headworks.model.changes import SettingChange
 from headworks.model.specs import UnitSpec
-from headworks.model.stage_graph import reachable
+from headworks.model.stage_graph import capture_before, reaches_replica
 from headworks.names import short
 
 _TRANSFORM_KEY = re.compile(r"(apps\.[^.]+\.)?stages\.[^.]+\.(sql|command|plugin|options|fields|lookup)\b")
-_REPLICA = re.compile(r"[?&](upsert=|table=[^&]*\*)")
 
 
 def with_replica_risk(change: SettingChange, units: Mapping[str, UnitSpec]) -> SettingChange:
@@ -21,12 +20,10 @@ def with_replica_risk(change: SettingChange, units: Mapping[str, UnitSpec]) -> S
     if not _TRANSFORM_KEY.match(change.key):
         return change
     stages = {name: unit.stage for name, unit in units.items() if unit.stage and not unit.stage.rule}
-    captures = [name for name in stages if stages[name].is_capture and change.subject in reachable(stages, [name])]
-    if not captures:
+    capture = capture_before(stages, change.subject)
+    if not (capture and reaches_replica(stages, change.subject)):
         return change
-    if not any(_REPLICA.search(to) for name in reachable(stages, [change.subject]) for to in stages[name].targets):
-        return change
-    warning = f"the replica mixes old and new results until you run `hw stage replay {short(captures[0])}`"
+    warning = f"the replica mixes old and new results until you run `hw stage replay {short(capture)}`"
     return replace(change, risk="data", warning=warning)
 
 

@@ -32,6 +32,7 @@ from headworks.records.captured_changes import (
 from headworks.records.sql.expressions import Origin, result_origins, usage_of
 from headworks.records.sql.statements import ALONE, METADATA_COLUMNS, columns_of, missing_columns, state_references
 from headworks.records.typed_records import CACHED_HEADERS_MAX, declared_types, decode_fields, without_types
+from headworks.stage.capture.query_watch import QueryWatch
 from headworks.stage.transforms.transform import Result
 from headworks.streams.log.record_batch import Record, header_text
 
@@ -43,7 +44,8 @@ _EXTRACTION = re.compile(r"\bvalue\s*->>?\s*'(?:\$\.)?(\w+)'|\bjson_extract\(val
 class ChangeRelay:
     """Runs the transform of one delivery. Records that were not captured are unaffected."""
 
-    def __init__(self, spec: StageSpec, target: Address) -> None:
+    def __init__(self, spec: StageSpec, target: Address, watch: QueryWatch | None = None) -> None:
+        self._watch = watch
         self._spec, self._target = spec, target
         state = state_references(spec.sql, spec.lookups)
         self._sql = state.sql
@@ -62,6 +64,8 @@ class ChangeRelay:
         """Transform a batch in one call. Raises Conflict if the query uses a column that the source has lost."""
         if not self._spec.changes_records or not any(change_of(record) for record in records if record.headers):
             return transform(records)
+        if self._watch is not None:
+            self._watch.observe(records)
         records = [
             self._with_non_key(self._with_columns(record)) if record.value is None else record for record in records
         ]

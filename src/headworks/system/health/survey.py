@@ -35,6 +35,7 @@ from headworks.system.health.sources.dead_letters import DeadLetterConditions
 from headworks.system.health.sources.deleted_output import DeletedOutput
 from headworks.system.health.sources.logged_incidents import LoggedIncidents
 from headworks.system.health.sources.missing_extras import extra_conditions
+from headworks.system.health.sources.mixed_replicas import replica_conditions
 from headworks.system.health.sources.rollbacks import rollback_conditions
 from headworks.system.health.sources.units import UnitConditions
 from headworks.system.journals.damage_scan import DamageScan
@@ -179,6 +180,7 @@ class ConditionSurvey:
             "off-site-backups": lambda: offsite_conditions(home, offsite, timeline_of(home).now()) if offsite else (),
             "certificates": lambda: certificate_conditions(home, spec, now),
             "extras": lambda: extra_conditions(home, spec),
+            "replica-queries": lambda: replica_conditions(home, spec.units if spec is not None else {}),
             "output-files": lambda: self._deleted_output.examine(state, time.monotonic()),
             "procedures": lambda: procedure_conditions(home),
             "shared-paths": lambda: conflict_conditions(home, state.deployments),
