@@ -326,6 +326,8 @@ def rm(cli: CliContext, name: str, force: bool) -> None:
     response = cli.client().fetch(NodeList, "DELETE", _path(name), force=1 if force else None, timeout_s=JOIN_TIMEOUT_S)
     cli.show(response, _table, _names)
     _warn(cli, response)
+    if cli.is_person:
+        cli.message(f"the change history of {name} remains only in its home and its backups", "dim")
 
 
 @node.command()

@@ -19,7 +19,10 @@ from headworks.system.loop.tasks import repeat
 
 CONDITION = "disk-reserve"
 INTERVAL_S, LOW_INTERVAL_S, FULL_INTERVAL_S = 60.0, 10.0, 2.0
-FIX = "free disk space, for example with `hw topic empty NAME` or a shorter retention; the reserve refills itself"
+FIX = (
+    "free disk space, for example with `hw topic empty NAME` or a shorter retention; the reserve refills itself, "
+    "but a restart on a full disk loses recent events"
+)
 
 
 class ReserveKeeper:
