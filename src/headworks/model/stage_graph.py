@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from graphlib import CycleError, TopologicalSorter
 
 from headworks.errors import Refused
 from headworks.model.stages import StageSpec, without_topic_options
 from headworks.names import short
 
+_FILTER = re.compile(r"\b(where|join|having|except|intersect)\b", re.IGNORECASE)
+_LEFT_JOIN = re.compile(r"\bleft\s+(outer\s+)?join\b", re.IGNORECASE)
 _REPLICA = re.compile(r"[?&](upsert=|table=[^&]*\*)")
 
 
@@ -34,6 +36,19 @@ def capture_before(specs: Mapping[str, StageSpec], name: str) -> str:
 def reaches_replica(specs: Mapping[str, StageSpec], name: str) -> bool:
     """Whether the results of a stage can reach an upsert target."""
     return any(_REPLICA.search(target) for other in reachable(specs, [name]) for target in specs[other].targets)
+
+
+def filtered_replicas(stages: Collection[StageSpec], expand: Callable[[str], str] = str) -> list[StageSpec]:
+    """The stages whose replicas keep the rows that stop matching an upstream filter. `expand` resolves a query.
+
+    A filter adds no tombstones to a topic for a capture with `table=`, whose consumers do not expect them.
+    """
+    reached = [(stage, False) for stage in stages if stage.is_capture and "tables=" not in stage.source]
+    for stage, was_filtered in reached:  # the list grows
+        is_filtered = was_filtered or bool(_FILTER.search(_LEFT_JOIN.sub("", expand(stage.sql))))
+        readers = [(other, is_filtered) for other in stages if other.source in stage.target_topics]
+        reached.extend(reader for reader in readers if reader not in reached)
+    return [stage for stage, is_filtered in reached if is_filtered and any("upsert=" in to for to in stage.targets)]
 
 
 def downstream(specs: Mapping[str, StageSpec], roots: Iterable[str]) -> list[str]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from headworks.config import plan
+from headworks.config.differences.pipeline_risks import with_filter_risks
+from headworks.model.changes import SettingChange
 from support.config import loaded_from
 
 CAPTURE = """platform: p
@@ -65,3 +67,11 @@ def test_restricting_the_topics_of_an_mqtt_account_is_marked(tmp_path):
     text = "platform: p\nservices: {hub: {use: mosquitto, env: {ACCOUNT_TOPICS: '%s'}}}"
     assert "without a report" in plan_warnings(tmp_path, text % "", text % "pump a/#")
     assert not plan_warnings(tmp_path, text % "pump a/#", text % "")
+
+
+@pytest.mark.parametrize(("clause", "risk"), [("where id > 5", "data"), ("", None)])
+def test_a_deployed_replica_behind_a_filter_is_marked_once(tmp_path, clause, risk):
+    units = loaded_from(tmp_path, CAPTURE % (f"sql: select id from records {clause}", "&upsert=id")).spec.units
+    (replica,) = units.keys() - {"main/capture"}
+    changes = [SettingChange(f"stages.replica.{key}", None, "new", replica) for key in ("user", "from", "to")]
+    assert [change.risk for change in with_filter_risks(changes, units)] == [None, risk, None]

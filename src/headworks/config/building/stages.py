@@ -31,6 +31,7 @@ from headworks.errors import Error
 from headworks.foundation.durations import duration_text
 from headworks.model.limits import ARGUMENT_BYTES_MAX, NAME
 from headworks.model.specs import TopicSpec, UnitSpec
+from headworks.model.stage_graph import filtered_replicas
 from headworks.model.stages import (
     FORMAT_FIELD,
     SHARED,
@@ -46,8 +47,6 @@ from headworks.records.sql.text import groups_by_key
 PROGRAM = ("python", "-m", "headworks.stage")  # `python` is replaced with Headworks' interpreter at each start
 WINDOW_S_MIN = 0.1
 SQL_CHARS_MAX = 100_000
-_FILTER = re.compile(r"\b(where|join|having|except|intersect)\b", re.IGNORECASE)
-_LEFT_JOIN = re.compile(r"\bleft\s+(outer\s+)?join\b", re.IGNORECASE)
 _REFERENCE = re.compile(r"\$\{[^}]*\}")
 
 
@@ -316,15 +315,12 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
 
 
 def _check_filtered_replicas(stages: Sequence[tuple[Declared, StageSpec]]) -> None:
-    """A filter adds no tombstones to a topic for a capture with `table=`, whose consumers do not expect them."""
-    reached = [(pair, False) for pair in stages if pair[1].is_capture and "tables=" not in pair[1].source]
-    for (declared, stage), was_filtered in reached:  # the list grows
-        is_filtered = was_filtered or bool(_FILTER.search(_LEFT_JOIN.sub("", _with_files(stage.sql) or "")))
-        if was_filtered and any("upsert=" in target for target in stage.targets):
+    specs = [stage for _, stage in stages]
+    stale = filtered_replicas(specs, lambda sql: _with_files(sql) or "")
+    for declared, stage in stages:
+        if stage in stale:
             message = "rows that stop matching an upstream filter stay in the replica, and a new snapshot empties it"
             declared.warn(("to",), message, "move the filter to this stage, or capture with `tables=`")
-        readers = [(pair, is_filtered) for pair in stages if pair[1].source in stage.target_topics]
-        reached.extend(reader for reader in readers if reader not in reached)
 
 
 def _check_former_names(stages: Sequence[tuple[Declared, UnitSpec, StageSpec]]) -> None:

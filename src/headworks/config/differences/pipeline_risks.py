@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from headworks.model.changes import SettingChange
 from headworks.model.specs import UnitSpec
-from headworks.model.stage_graph import capture_before, reaches_replica
+from headworks.model.stage_graph import capture_before, filtered_replicas, reachable, reaches_replica
 from headworks.names import short
 
 _TRANSFORM_KEY = re.compile(r"(apps\.[^.]+\.)?stages\.[^.]+\.(sql|command|plugin|options|fields|lookup)\b")
@@ -25,6 +25,20 @@ def with_replica_risk(change: SettingChange, units: Mapping[str, UnitSpec]) -> S
         return change
     warning = f"the replica mixes old and new results until you run `hw stage replay {short(capture)}`"
     return replace(change, risk="data", warning=warning)
+
+
+def with_filter_risks(changes: Iterable[SettingChange], units: Mapping[str, UnitSpec]) -> list[SettingChange]:
+    """Mark one change before each replica that a filter leaves stale. Unlike validation, `units` spans all apps."""
+    stages = {name: unit.stage for name, unit in units.items() if unit.stage}
+    stale, marked = filtered_replicas(stages.values()), list(changes)
+    for replica in (name for name, stage in stages.items() if stage in stale):
+        warning = f"rows that stop matching an upstream filter stay in the replica of {short(replica)}"
+        for index, change in enumerate(marked):
+            is_wiring = change.subject in stages and change.key.endswith((".from", ".to", ".sql"))
+            if is_wiring and not change.risk and replica in reachable(stages, [change.subject]):
+                marked[index] = replace(change, risk="data", warning=warning)
+                break
+    return marked
 
 
 class PossibleRenames:
