@@ -59,6 +59,12 @@ def hw_query(here: Site, directory: Path, span_ms: int) -> Numbers:
     return list(json.loads(output)["rows"][0].values())
 
 
+def first_query(here: Site, directory: Path) -> Numbers:
+    for index in directory.glob(".headworks-index.*"):
+        index.unlink()
+    return hw_query(here, directory, HOUR_MS)
+
+
 def duckdb_query(root: Path, span_ms: int) -> Numbers:
     program = "import duckdb, sys; print(list(duckdb.sql(sys.argv[1]).fetchall()[0]))"
     sql = f"set enable_progress_bar = 0; select count(*), avg(celsius) from {ideal(root, span_ms)}"
@@ -107,11 +113,9 @@ def measure(here: Site, root: Path, days: int, rounds: int) -> None:
     def row(*cells: Any) -> None:
         print("|", " | ".join(map(str, (days, *cells))), "|", flush=True)
 
-    for index in root.glob("*/.headworks-index.*"):
-        index.unlink()
-    first = [partial(hw_query, here, root / layout, HOUR_MS) for layout in LAYOUTS]
+    first = [partial(first_query, here, root / layout) for layout in LAYOUTS]
     reference = partial(duckdb_query, root, HOUR_MS)
-    row("first query, which builds the index", *compare([*first, reference, reference], 1)[:2], "", "")
+    row("first query, which builds the index", *compare([*first, reference, reference], rounds)[:2], "–", "–")
     periods = [
         ("last hour", HOUR_MS, 1000),
         ("30 days", 30 * DAY_MS, 1_800_000) if days >= 30 else ("day", DAY_MS, 60_000),

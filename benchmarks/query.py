@@ -19,6 +19,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
 import machine
+from tables import Results, Row, table
 
 from headworks.home import Layout
 from headworks.streams.address import read
@@ -35,6 +36,14 @@ for row in database.execute(sys.argv[1]).fetchall():
     print(*row, sep=",")
 """
 VALUE = b'{"n":%d,"sensor":"s%d","celsius":%d.5,"quality":"good"}'
+ROWS = (
+    Row("peer", "an aggregate with kcat piped into DuckDB", "{:.2f} s"),
+    Row("own", "the same with `hw query`", "{:.2f} s"),
+    Row("ratio", "hw query ÷ peer", "{:.2f}"),
+    Row("repeated", "the same again, with the cache", "{:.2f} s"),
+    Row("limit", "`select n from raw limit 3`", "{:.2f} s"),
+    Row("startup", "`select 1`", "{:.2f} s"),
+)
 
 
 def measure(here: Site, *command: str) -> tuple[float, list[str]]:
@@ -49,9 +58,8 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
-    print(f"{machine.describe()}, {options.records:,} records\n")
-    print("| hw query ÷ peer | CPU seconds: hw query / kcat and DuckDB | repeated | `limit 3` | `select 1` |")
-    print("|---|---|---|---|---|")
+    print(f"{machine.describe()}, {options.rounds} rounds of {options.records:,} records\n")
+    results = Results("CPU time")
     with site() as here:
         here.up("topics: {raw: {}}\n")
         here.hw("topic", "ls").good()
@@ -69,9 +77,10 @@ def main() -> None:
             limit_s, _ = measure(here, str(HW), "query", "select n from raw limit 3")
             startup_s, _ = measure(here, str(HW), "query", "select 1")
             peer_s, expected = measure(here, "sh", "-c", f"kcat -C -b {address} -t raw -e -q | {peer}")
-            others = f"{repeated_s:.2f} | {limit_s:.2f} | {startup_s:.2f}"
-            print(f"| {own_s / peer_s:.2f} | {own_s:.2f} / {peer_s:.2f} | {others} |", flush=True)
             assert rows[1:] == cached[1:] == expected, (rows[:4], expected[:3])
+            results.add({"peer": peer_s, "own": own_s, "ratio": own_s / peer_s})
+            results.add({"repeated": repeated_s, "limit": limit_s, "startup": startup_s})
+    print(table(ROWS, [results]))
 
 
 if __name__ == "__main__":

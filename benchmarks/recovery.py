@@ -82,7 +82,7 @@ def back_up(here: Site, *words: str) -> tuple[float, ...]:
 
 
 def row(label: str, *figures: float) -> None:
-    cells = [f"{figure:.1f}" for figure in figures] + [""] * (4 - len(figures))
+    cells = [f"{figure:.1f}" for figure in figures] + ["–"] * (4 - len(figures))
     print(f"| {label} | {' | '.join(cells)} |", flush=True)
 
 

@@ -204,7 +204,7 @@ def main() -> None:
 def compare(options: argparse.Namespace, tools: Path) -> None:
     """Run all rounds, then print the table and any failures."""
     shortfalls: list[str] = []
-    begun, before = time.strftime("%Y-%m-%d %H:%M"), machine.describe()
+    hardware = machine.describe()
     taking_part: list[tuple[Peer, Results]] = []
     kinds: list[type[Peer]] = [Headworks, *(peer for peer in PEERS if peer.name in options.peers)]
     for kind in kinds:
@@ -218,7 +218,7 @@ def compare(options: argparse.Namespace, tools: Path) -> None:
             for name in (name for name in options.only if number == 0 or name not in options.once):
                 print(f"round {number + 1}: {peer.name}, {name}", file=sys.stderr, flush=True)
                 shortfalls += attempt(MEASURES[name], peer, results, options)
-    print(f"{begun}, rounds: {options.rounds}. {before}\n")
+    print(f"{hardware}, rounds: {options.rounds}\n")
     print(
         table(
             ROWS, [results for _, results in taking_part], units=f"{options.units:,}", half=max(1, options.units // 2)
