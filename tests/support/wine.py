@@ -34,6 +34,7 @@ DISABLED_MODULES = (
     *("winemenubuilder.exe", "winedbg.exe"),  # they open dialogs
     "mountmgr.sys",  # every `stat` would ask its process for the volume's serial number, which is several times slower
 )
+REGISTER_DRIVE = r"import ctypes; assert ctypes.windll.kernel32.DefineDosDeviceW(1, 'C:', r'\Device\HarddiskVolume1')"
 
 
 class Wine:
@@ -98,6 +99,7 @@ class Wine:
             self._update("dependencies", requirements.encode(), lambda: self._install_dependencies(Path(scratch)))
             self._update("headworks", (ROOT / "pyproject.toml").read_bytes(), lambda: self._install_wheel(wheel))
             self._copy_changes(wheel)
+        self.run(PYTHON, "-c", REGISTER_DRIVE)  # the mount manager's job
 
     def stop(self) -> None:
         """End all processes of this prefix."""

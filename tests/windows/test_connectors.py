@@ -60,7 +60,7 @@ def test_a_record_passes_through_mqtt_a_lookup_a_program_and_the_databases(
     windows.write("mark.py", "import sys; print(sys.stdin.read().replace('Süd', 'Süd 水'))")
     with mosquitto(tmp_path) as broker, postgresql() as database, broker.subscribed("out") as messages:
         table = f"{database.url('plant')}?table=readings"
-        database.ask("create table readings (id bigint primary key, site text)", "plant")
+        database.ask("create table readings (id bigint primary key, site text, key text, time float8)", "plant")
         broker.publish("in", [b'{"id": 1, "meter": "m1"}'], retain=True)
         stages = {
             "receive": {"from": f"mqtt://127.0.0.1:{broker.port}/in", "to": "raw"},

@@ -131,14 +131,28 @@ def test_the_unit_api_sends_heartbeats(tmp_path: Path) -> None:
             assert receiver.payload(receiver.socket.recv(100)) == b"WATCHDOG=1"
 
 
+def set_acl(path: Path, entries: str) -> None:
+    import win32security as security
+
+    descriptor = security.ConvertStringSecurityDescriptorToSecurityDescriptor(f"D:{entries}", security.SDDL_REVISION_1)
+    security.SetFileSecurity(str(path), security.DACL_SECURITY_INFORMATION, descriptor)
+
+
 def test_a_private_directory_excludes_other_users(tmp_path: Path) -> None:
-    make_private_directory(directory := tmp_path / "a" / "b", 0o700)
+    directory = tmp_path / "a" / "b"
     if IS_WINDOWS:
         import win32security as security
 
+        directory.mkdir(parents=True)
+        owner = security.GetFileSecurity(str(directory), security.OWNER_SECURITY_INFORMATION)
+        private = f"(A;OICI;FA;;;{security.ConvertSidToStringSid(owner.GetSecurityDescriptorOwner())})"
+        set_acl(directory.parent, private)  # Wine adds the parent's entries even to a protected ACL
+        set_acl(directory, f"{private}(A;OICI;FR;;;WD)")
+        make_private_directory(directory, 0o700)
         descriptor = security.GetFileSecurity(str(directory), security.DACL_SECURITY_INFORMATION)
         acl = descriptor.GetSecurityDescriptorDacl()
         accounts = {security.ConvertSidToStringSid(acl.GetAce(index)[2]) for index in range(acl.GetAceCount())}
         assert accounts.isdisjoint({"S-1-1-0", "S-1-5-11", "S-1-5-32-545"})  # everyone, authenticated and local users
     else:
+        make_private_directory(directory, 0o700)
         assert directory.stat().st_mode & 0o777 == 0o700
