@@ -211,7 +211,7 @@ def test_a_moved_tag_is_deployed_behind_the_proxy(platform: VmPlatform) -> None:
 def test_no_process_survives_a_shutdown_without_the_system_process(platform: VmPlatform) -> None:
     pid = platform.vm.run(f"cat {platform.home}/{Layout.SYSTEM_FOLDER}/pid").split()[0]
     platform.hw("debug system hold")
-    platform.vm.run(f"kill -9 {pid}")
+    platform.vm.attempt(f"kill -9 {pid}")  # it may have obeyed the hold already
     platform.hw("down")
     assert not processes(platform, "podman|conmon|catatonit|httpd")
 
