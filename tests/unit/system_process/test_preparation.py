@@ -67,6 +67,21 @@ def test_a_hung_start_fails_and_its_retry_takes_no_thread(monkeypatch) -> None:
     asyncio.run(scenario())
 
 
+def test_a_start_expires_only_after_an_extension_ends(monkeypatch) -> None:
+    monkeypatch.setattr(preparation, "PREPARE_TIMEOUT_S", 0.01)
+    drive = _Drive()
+    extensions = [True] * 6
+
+    async def scenario() -> None:
+        preparing = Preparation(drive.make, lambda _: "expired", lambda: bool(extensions) and extensions.pop())
+        result = (await preparing.prepare(State(), ["away#1"]))["away#1"]
+        assert await asyncio.wrap_future(result) == "expired"
+        assert not extensions
+        drive.is_back.set()
+
+    asyncio.run(scenario())
+
+
 def test_a_cancelled_request_does_not_block_later_requests() -> None:
     drive = _Drive()
 

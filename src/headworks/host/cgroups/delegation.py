@@ -143,6 +143,11 @@ def ensure_subtree(home: str, controllers: Iterable[str] = ()) -> Path:
     return subtree
 
 
+def is_setting_up_subtree() -> bool:
+    """Whether a thread is in `ensure_subtree`, which waits up to `START_TIMEOUT_S` for systemd."""
+    return _setup.locked()
+
+
 def release_subtree(home: str) -> None:
     """Remove a subtree that was created on demand. Call this at shutdown, after the last run has exited."""
     delegation, subtree = _own_delegation(), subtree_of(home)

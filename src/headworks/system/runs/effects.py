@@ -19,6 +19,7 @@ from msgspec.structs import asdict
 from headworks.core.turn import Turn
 from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.host.boot_client import BootClient
+from headworks.host.cgroups.delegation import is_setting_up_subtree
 from headworks.host.clock import Clock
 from headworks.host.process_log import log
 from headworks.model.actions import Effect, End, ForgetRun, Signal, Spawn
@@ -69,7 +70,7 @@ class EffectRunner:
         self._begun: Begun = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._prepared: dict[str, asyncio.Future[Prepared]] = {}
-        self._preparation = Preparation(self._prepare, _timed_out)
+        self._preparation = Preparation(self._prepare, _timed_out, is_setting_up_subtree)
         self._log_subscriptions = log_subscriptions
         self._listeners = Listeners(installation.home)
         self._spec: PlatformSpec | None = None  # for which unwanted sockets were closed

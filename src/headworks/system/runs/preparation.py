@@ -41,10 +41,19 @@ class _Step(Struct, Generic[T], eq=False):
 
 
 class Preparation(Generic[T]):
-    """`make` prepares a run; `give_up` returns the result for a run whose files do not respond."""
+    """`make` prepares a run; `give_up` returns the result for a run whose files do not respond.
 
-    def __init__(self, make: Callable[[State, str], T], give_up: Callable[[str], T]) -> None:
+    While `is_extended` returns True, starts may be waiting for an operation with its own timeout, and do not expire.
+    """
+
+    def __init__(
+        self,
+        make: Callable[[State, str], T],
+        give_up: Callable[[str], T],
+        is_extended: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._make, self._give_up = make, give_up
+        self._is_extended = is_extended
         self._queue: deque[_Step[T] | Future[None]] = deque()  # a future completes after the steps before it
         self._changed = threading.Condition()
         self._step: _Step[T] | None = None  # the current step of the newest thread
@@ -70,11 +79,20 @@ class Preparation(Generic[T]):
             step = self._step
             if step is not None and time.monotonic() - step.begun_at >= SLOW_S:
                 self._hanging.add(instance_of(step.run))
-                loop.call_later(PREPARE_TIMEOUT_S, _resolve_future, step.result, partial(self._give_up, step.run))
+                self._start_timeout(step)
                 self._new_thread()
             self._is_watched = bool(self._queue or self._step)
         if self._is_watched:
             loop.call_later(SLOW_S / 2, self._watch)
+
+    def _start_timeout(self, step: _Step[T]) -> None:
+        asyncio.get_running_loop().call_later(PREPARE_TIMEOUT_S, self._expire, step, self._is_extended())
+
+    def _expire(self, step: _Step[T], was_extended: bool) -> None:
+        if was_extended or self._is_extended():
+            self._start_timeout(step)
+        else:
+            _resolve_future(step.result, partial(self._give_up, step.run))
 
     def _new_thread(self) -> None:
         self._step = None
