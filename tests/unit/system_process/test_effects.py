@@ -55,7 +55,7 @@ def test_boot_may_be_replaced_while_starts_are_prepared(tmp_path: Path, monkeypa
             may_go_on.set()
             assert await asyncio.to_thread(all_told.wait, TIMEOUT_S)
 
-    monkeypatch.setattr(effects, "Preparation", lambda make, give_up: Preparation(prepare, give_up))
+    monkeypatch.setattr(effects, "Preparation", lambda make, *others: Preparation(prepare, *others))
     monkeypatch.setattr(Controller, "report", report)
     monkeypatch.setattr(BootConnection, "boot", _Boot())
     asyncio.run(scenario())
