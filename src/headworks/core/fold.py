@@ -74,7 +74,7 @@ def _boot_seen(draft: Draft, event: e.BootSeen, now: Now) -> None:
     if event.platform_start != draft.platform_start:
         draft.platform_start = event.platform_start
         draft.writes.add(PLATFORM_KEY)
-        record_event(draft, "PlatformStarted", "platform", now, f"platform start {event.platform_start}")
+        _record_platform_start(draft, event, now)
         apply_config.restart_platform(draft, now)
         data_triggers.platform_started(draft, now)
     known: set[str] = set()
@@ -97,6 +97,19 @@ def _boot_seen(draft: Draft, event: e.BootSeen, now: Now) -> None:
             _run_ended(draft, e.RunEnded(run.id, Exit(known=False)), now)
     draft.effects += map(End, sorted(event.alive.keys() - known))
     draft.touched.update(draft.instances, (f"@{unit}" for unit in draft.trigger_states))
+
+
+def _record_platform_start(draft: Draft, event: e.BootSeen, now: Now) -> None:
+    """Boot records every exit of an orderly shutdown, so a run that it does not list indicates an unclean one."""
+    listed = {*event.alive, *event.ended}
+    started = (instance.run for instance in draft.instances.values() if instance.run and instance.run.pid is not None)
+    lost_runs = sum(run.id not in listed and run.platform_start != event.restored_start for run in started)
+    text = f"platform start {event.platform_start}"
+    if lost_runs:
+        text += " after an unclean shutdown; the last log lines, shared data and live values may be missing"
+        record_event(draft, "PlatformStarted", "platform", now, text, lost_runs=lost_runs)
+    else:
+        record_event(draft, "PlatformStarted", "platform", now, text)
 
 
 def _stop_restored(draft: Draft, instance: Instance, run: Run, now: Now) -> None:

@@ -111,7 +111,10 @@ DEPLOYMENT_EVENTS = {
 }
 
 PLATFORM_EVENTS = {
-    "PlatformStarted": "The platform started after `hw down` or a reboot.",
+    "PlatformStarted": (
+        "The platform started after `hw down` or a reboot. After an unclean shutdown, such as a power cut, "
+        "`lost_runs` in `data` counts the interrupted runs, whose last output may be missing."
+    ),
     "ShutdownBegan": "An orderly shutdown of all units started.",
     "RecordsArchived": "Old events and completed requests were archived. Undo with `hw archive --restore NAME`.",
     "BootLost": (

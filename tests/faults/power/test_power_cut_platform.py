@@ -57,6 +57,11 @@ def test_the_first_start_is_durable(box: Machine) -> None:
         assert box.hw("status", "--json").good().json["platform_start"] == start
         assert box.until("sleeper", "ready")["run"].endswith(f"#{start}")
     assert (box.home / Layout.SYSTEM_SECRET).read_bytes() == secret
+    box.hw("down").good()
+    box.hw("up", "--wait").good()
+    wait_for(lambda: "platform start 4" in box.hw("events").out, "the event")
+    events = box.hw("events").good().out
+    assert "platform start 3 after an unclean shutdown" in events and "platform start 4 after" not in events
 
 
 @pytest.mark.nightly
