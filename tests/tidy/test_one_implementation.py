@@ -36,7 +36,8 @@ CONCERNS = {
         ),
     ),
     "tables of the machine": Concern(
-        r'"/proc/(net/tcp|self/mountinfo|sys/kernel/random/boot_id)', ("foundation/procfs.py", "native/posix/clocks.py")
+        r'"/proc/(net/tcp|self/mountinfo|sys/kernel/random/boot_id)',
+        ("foundation/procfs.py", "native/posix/clocks.py", "host/launcher.py"),
     ),
     "the state of a process": Concern(r'/proc/{\w+}/stat"', ("native/linux/processes.py",)),
     "the command line of a process": Concern(

@@ -7,6 +7,7 @@ version of boot. It uses only the standard library, so it also runs when the `he
 A new version is on trial until it has been ready for a minute (`system/startup/version_trial.py`). After three failed
 starts, the launcher records the tail of its log and rolls back to the last known good version.
 A good version is skipped if its environment is broken, for example after the operating system has replaced Python.
+So is one that would discard acknowledged records, because it cannot replay the redo log after a power cut.
 
     {"current": 2, "units": "", "versions": [{"number": 1, "state": "good", "python": "/usr/…", …}, …]}
 
@@ -33,6 +34,9 @@ STARTS_MAX = 3
 START_COUNT_RESET_S = 600.0  # the start count is reset after this long
 LOCK_S_MAX = 5.0  # the lock holder may be suspended
 REASON_LINES, REASON_BYTES = 5, 2000
+REDO_LOG, REDO_OFF = "metadata/@redo.gone", "runtime/broker/redo-off"
+REDO_GENERATION, REDO_BOOT_ID, REDO_FIRST_FRAME = slice(4, 12), slice(12, 28), slice(4096, 4104)
+WITHOUT_REDO_LOG = ("0.1.", "0.2.")  # prefixes of version names
 
 
 @contextmanager
@@ -151,6 +155,17 @@ def defect(directory: str, python: str) -> str:
     return ""
 
 
+def needs_redo_replay(home: str) -> bool:
+    """Whether the redo log may hold the only copy of some records. See `streams/log/recovery/redo_replay.py`."""
+    if os.path.exists(f"{home}/{REDO_OFF}") or not os.path.exists(f"{home}/{REDO_LOG}"):
+        return False
+    with open(f"{home}/{REDO_LOG}", "rb") as log, open("/proc/sys/kernel/random/boot_id", encoding="ascii") as boot:
+        head = log.read(REDO_FIRST_FRAME.stop)
+        boot_id = bytes.fromhex(boot.read().replace("-", ""))
+    has_frames = any(head[REDO_GENERATION]) and head[REDO_FIRST_FRAME] == head[REDO_GENERATION]
+    return has_frames and head[REDO_BOOT_ID] != boot_id
+
+
 def main(home: str) -> None:
     """Exec the system process. Returns only if no version can be started."""
     directory = os.path.dirname(os.path.abspath(__file__))
@@ -166,6 +181,13 @@ def main(home: str) -> None:
             candidates = proved(record) or candidates
     candidates.sort(key=lambda version: version["state"] == "good" and bool(defect(directory, version["python"])))
     for version in candidates:
+        if version["name"].startswith(WITHOUT_REDO_LOG) and needs_redo_replay(home):
+            message = (
+                f"cannot fall back to Headworks {version['name']}: it would discard records that were acknowledged "
+                "just before a power cut. Run `hw self-update FILE` with the `hw` of version 0.3.0 or later."
+            )
+            print(message, file=sys.stderr)
+            continue
         argv = arguments(directory, version, home)
         os.environ[VARIABLE] = str(version["number"])
         try:

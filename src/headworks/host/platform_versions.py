@@ -142,12 +142,18 @@ def create(home: Path, first: Version, units: str) -> None:
             launcher.write(str(directory), record)
 
 
+def install_launcher(home: Path) -> None:
+    """Copy this version's launcher into the home, unless it is already there. Raises OSError."""
+    copy = home / Layout.PLATFORM_VERSIONS / "launcher.py"
+    code = Path(launcher.__file__).read_bytes()
+    if not copy.exists() or copy.read_bytes() != code:
+        files.replace(copy, code, durable=True, shared=True)
+
+
 def switch(home: Path, version: Version) -> None:
     """Make another version the current one; boot starts it at the next start of the system process."""
-    directory, now = home / Layout.PLATFORM_VERSIONS, time.time()
-    text = Path(launcher.__file__).read_bytes()
-    if not (directory / "launcher.py").exists() or (directory / "launcher.py").read_bytes() != text:
-        files.replace(directory / "launcher.py", text, durable=True)
+    now = time.time()
+    install_launcher(home)
     with changed(home) as record:
         known = {entry["number"]: entry["name"] for entry in record["versions"]}
         if launcher.current(record)["state"] == "trial" or known.get(version.number, version.name) != version.name:

@@ -14,11 +14,13 @@ from pathlib import Path
 
 import pytest
 
+from headworks.home import Layout
 from headworks.host.boot_process import start_boot, stop_boot
 from headworks.host.platform_versions import (
     Version,
     Versions,
     broken_version,
+    changed,
     create,
     launcher_argv,
     prove,
@@ -26,6 +28,8 @@ from headworks.host.platform_versions import (
     switch,
     versions_of,
 )
+from headworks.streams.log.recovery.redo_replay import new_header
+from headworks.streams.log.redo_format import FRAMES_START, Extent, encode_frame
 from support.boot import PYTHON, TELL, Node
 from support.processes import alive
 from support.waiting import wait_for
@@ -166,6 +170,41 @@ def test_a_proved_version_with_a_broken_environment_is_skipped_and_reported(node
     assert found(node).current == 2 and damage in broken_version(node.home)
     record_fallback(node.home, 1)
     assert found(node).current == 1 and "0.2 was rolled back to 0.1" in broken_version(node.home)
+
+
+@pytest.mark.parametrize(
+    ("fallback", "log_state", "is_started"),
+    [
+        ("0.2.0", "after a power cut", False),
+        ("0.1.0", "after a power cut", False),
+        ("0.3.0", "after a power cut", True),
+        ("0.20.0", "after a power cut", True),
+        *(("0.2.0", state, True) for state in ("same boot", "checkpointed", "suspended", "zeroed", "missing")),
+    ],
+)
+def test_a_fallback_that_would_discard_the_redo_log_is_refused(node, fallback, log_state, is_started):
+    prepared(node)
+    prove(node.home, 2)
+    home = Path(node.home)
+    with changed(home) as record:
+        record["versions"][0]["name"] = fallback
+    (home / "modules/headworks/version/0.2/bin/python").unlink()
+    header = new_header(home)
+    frame = encode_frame(header.generation, [Extent("orders-0", 0, 0, 1, b"batch")])
+    if log_state == "checkpointed":
+        header = new_header(home)
+    if log_state != "same boot":
+        header = header._replace(boot_id=b"the earlier boot")
+    content = header.encode().ljust(FRAMES_START, b"\0") + frame
+    for name in (Layout.REDO_LOG, Layout.BROKER_REDO_OFF):
+        (home / name).parent.mkdir(parents=True, exist_ok=True)
+    if log_state != "missing":
+        (home / Layout.REDO_LOG).write_bytes(bytes(len(content)) if log_state == "zeroed" else content)
+    if log_state == "suspended":
+        (home / Layout.BROKER_REDO_OFF).touch()
+    result = subprocess.run(launcher_argv(home), capture_output=True, text=True, check=False)
+    assert (result.returncode, result.stdout) == ((0, "old\n") if is_started else (1, ""))
+    assert ("would discard records" in result.stderr) != is_started
 
 
 def test_a_home_can_be_moved(node: Node, tmp_path: Path) -> None:

@@ -69,6 +69,8 @@ async def test_a_confirmed_version_upgrades_the_home_format(tmp_path: Path) -> N
         async with AsyncExitStack() as parts:
             context = await assemble(tmp_path, parts)
             assert not context.version.on_trial and context.store.limits.format == FORMAT
+            installed = tmp_path / Layout.PLATFORM_VERSIONS / "launcher.py"
+            assert installed.read_bytes() == Path(launcher.__file__).read_bytes()
             context.version.hand_over()
             assert not (tmp_path / Layout.BROKER_REDO_OFF).exists()
             with changed(tmp_path) as record:

@@ -50,6 +50,16 @@ class OwnVersion:
         if self.on_trial:
             redo_replay.suspend(self._home)
         else:
+            self._resume_redo_log()
+
+    def _resume_redo_log(self) -> None:
+        """The launcher that an older `hw` has installed could fall back to a version that discards the log."""
+        try:
+            if self.number and self._has_passed():
+                platform_versions.install_launcher(self._home)
+        except OSError as error:
+            log(f"cannot update the launcher: {error.strerror}")
+        else:
             redo_replay.resume(self._home)
 
     def hand_over(self) -> None:
@@ -89,7 +99,7 @@ class OwnVersion:
         if self.on_trial and await asyncio.to_thread(platform_versions.prove, self._home, self.number):
             controller.die("after_proof")
         if self.on_trial and self._has_passed():  # also if `hw self-update` has recorded that
-            redo_replay.resume(self._home)
+            await asyncio.to_thread(self._resume_redo_log)
         await asyncio.to_thread(self._report_versions, controller)
         await asyncio.to_thread(renew_code, self._home)
         with suppress(Error):  # boot is unavailable; left to the next system process
