@@ -80,7 +80,8 @@ class Kind(StrEnum):
     DEAD_LETTERS = "dead-letters"
     """[Dead letters](../topics/topics.md#dead-letters) wait to be redriven or deleted. ID: `dead-letters:TOPIC`."""
     RETENTION = "retention"
-    """[Unread records](../topics/retention.md#declared-readers) will expire. ID: `retention:TOPIC:GROUP`."""
+    """[Unread records](../topics/retention.md#declared-readers) will expire, or may have been skipped.
+    ID: `retention:TOPIC:GROUP`, `retention-skip:TOPIC:GROUP`."""
     DISK = "disk"
     """The [disk](../operations/disk-space.md) is full or nearly so. ID: `disk-reserve`, `topics-trimmed`."""
     CLOCK = "clock"

@@ -38,11 +38,14 @@ class Gap(msgspec.Struct, frozen=True):
 
 
 class Risk(msgspec.Struct, frozen=True, order=True):
-    """A declared reader is so far behind that a limit threatens its records. `passed`: some are already deleted."""
+    """A declared reader is so far behind that a limit threatens its records.
+
+    With `passed`, some are already deleted. With `overtaken`, it has since moved on, and may have skipped them.
+    """
 
     group: str
     topic: str
-    limit: Literal["time", "size", "passed"]
+    limit: Literal["time", "size", "passed", "overtaken"]
 
 
 class RetentionReport(msgspec.Struct, frozen=True):

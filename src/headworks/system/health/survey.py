@@ -44,7 +44,11 @@ from headworks.system.views.snapshot import Snapshot
 EVERY_S = 60.0
 INITIAL_DELAY_S = 3.0  # stays out of the way during startup
 INTERVAL_S_MIN = 2.0  # between surveys that a change requests
-OUTCOMES = {"retention:": "the records were read or have expired", "faults:stage:": "acknowledged"}  # not repaired
+OUTCOMES = {  # of conditions that end without a repair
+    "retention:": "the records were read or have expired",
+    "retention-skip:": "no longer observed; any skipped records remain lost",
+    "faults:stage:": "acknowledged",
+}
 INLINE_MAX = 500  # instances; more are examined in a thread
 SUBJECTS_MAX = 100_000  # conditions of units, stages or nodes, whose number the configuration bounds
 

@@ -41,6 +41,7 @@ _RISKS = {
     "time": "has unread records of {topic} that are older than half of its retention",
     "size": "has unread records that fill more than half of the size limit of {topic}",
     "passed": "is behind the oldest record of {topic}, so retention has deleted records that it may not have delivered",
+    "overtaken": "may have skipped records of {topic}, which were deleted within the last hour while it was behind",
 }
 
 
@@ -194,16 +195,21 @@ class ReaderWatch:
                 command="hw topic ls",
                 kind=Kind.DISK,
             )
-        for risk in {(risk.group, risk.topic): risk for risk in report.risks}.values():
+        for id, risk in {_condition_id(risk): risk for risk in report.risks}.items():
             unit = readers.unit_of(risk.group)
             yield Condition(
-                f"retention:{risk.topic}:{risk.group}",
+                id,
                 f"{short(unit) or f'consumer group {risk.group}'} {_RISKS[risk.limit].format(topic=risk.topic)}",
                 fix="start or repair the reader, or increase the topic's `retention`",
                 command=f"hw topic lag {shlex.quote(risk.group)}",
                 affects=(unit or risk.topic,),
                 kind=Kind.RETENTION,
             )
+
+
+def _condition_id(risk: Risk) -> str:
+    prefix = "retention-skip" if risk.limit == "overtaken" else "retention"
+    return f"{prefix}:{risk.topic}:{risk.group}"
 
 
 def _names(names: Iterable[str]) -> str:
