@@ -18,6 +18,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
+import machine
 import psutil
 import pyarrow.parquet as pq
 
@@ -62,6 +63,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--records", type=int, default=500_000)
     count = parser.parse_args().records
+    print(f"{machine.describe()}\n")
     start_ms = (int(time.time() * 1000) // HOUR_MS - HOURS) * HOUR_MS
     records = [
         Record(b"m%d" % (n % METERS), b'{"wh":%d}' % n, (), start_ms + n * HOURS * HOUR_MS // count)
