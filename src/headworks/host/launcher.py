@@ -180,13 +180,13 @@ def main(home: str) -> None:
             print(f"cannot record the start attempt of the trial version: {problem}", file=sys.stderr)
             candidates = proved(record) or candidates
     candidates.sort(key=lambda version: version["state"] == "good" and bool(defect(directory, version["python"])))
+    refusal = ""
     for version in candidates:
         if version["name"].startswith(WITHOUT_REDO_LOG) and needs_redo_replay(home):
-            message = (
+            refusal = (
                 f"cannot fall back to Headworks {version['name']}: it would discard records that were acknowledged "
                 "just before a power cut. Run `hw self-update FILE` with the `hw` of version 0.3.0 or later."
             )
-            print(message, file=sys.stderr)
             continue
         argv = arguments(directory, version, home)
         os.environ[VARIABLE] = str(version["number"])
@@ -199,6 +199,8 @@ def main(home: str) -> None:
                 reject(record, reason, time.time())
                 with suppress(OSError):
                     write(directory, record)
+    if refusal:
+        sys.exit(refusal)  # `hw up` shows only the last line
 
 
 if __name__ == "__main__":

@@ -204,7 +204,7 @@ def test_a_fallback_that_would_discard_the_redo_log_is_refused(node, fallback, l
         (home / Layout.BROKER_REDO_OFF).touch()
     result = subprocess.run(launcher_argv(home), capture_output=True, text=True, check=False)
     assert (result.returncode, result.stdout) == ((0, "old\n") if is_started else (1, ""))
-    assert ("would discard records" in result.stderr) != is_started
+    assert ("would discard records" in result.stderr.strip().rpartition("\n")[2]) != is_started
 
 
 def test_a_home_can_be_moved(node: Node, tmp_path: Path) -> None:
