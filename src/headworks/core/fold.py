@@ -100,8 +100,8 @@ def _boot_seen(draft: Draft, event: e.BootSeen, now: Now) -> None:
 
 
 def _record_platform_start(draft: Draft, event: e.BootSeen, now: Now) -> None:
-    """Boot records every exit of an orderly shutdown, so a run that it does not list indicates an unclean one."""
-    listed = {*event.alive, *event.ended}
+    """After a power cut, boot lists an interrupted run without its process, or has lost the run's record."""
+    listed = {*event.alive, *event.ended}.difference(event.without_process)
     started = (instance.run for instance in draft.instances.values() if instance.run and instance.run.pid is not None)
     lost_runs = sum(run.id not in listed and run.platform_start != event.restored_start for run in started)
     text = f"platform start {event.platform_start}"

@@ -36,6 +36,7 @@ class BootSeen(msgspec.Struct, frozen=True):
     alive: dict[str, int]
     ended: tuple[str, ...] = ()
     restored_start: int | None = None
+    without_process: tuple[str, ...] = ()  # listed runs without a PID: they never started, or a reboot interrupted them
 
 
 class BootLost(msgspec.Struct, frozen=True):

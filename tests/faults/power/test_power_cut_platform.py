@@ -57,11 +57,17 @@ def test_the_first_start_is_durable(box: Machine) -> None:
         assert box.hw("status", "--json").good().json["platform_start"] == start
         assert box.until("sleeper", "ready")["run"].endswith(f"#{start}")
     assert (box.home / Layout.SYSTEM_SECRET).read_bytes() == secret
+
+
+def test_a_power_cut_is_reported_unless_the_platform_was_down(box: Machine) -> None:
+    box.up()
+    box.until("sleeper", "ready")
+    restart_after(box, "ps")  # after a sync, so boot's record of the run survives, as on a long-running platform
+    wait_for(lambda: "platform start 2 after an unclean shutdown" in box.hw("events").out, "the report")
     box.hw("down").good()
-    box.hw("up", "--wait").good()
-    wait_for(lambda: "platform start 4" in box.hw("events").out, "the event")
-    events = box.hw("events").good().out
-    assert "platform start 3 after an unclean shutdown" in events and "platform start 4 after" not in events
+    restart_after(box, "version")
+    wait_for(lambda: "platform start 3" in box.hw("events").out, "the next start")
+    assert "platform start 3 after" not in box.hw("events").good().out
 
 
 @pytest.mark.nightly

@@ -19,6 +19,7 @@ WEB = UnitSpec("main", "web", "service", ("web",), "/", triggers=(OnStart(),))
     ("had_started", "boot", "expected"),
     [
         pytest.param(True, e.BootSeen(2, {}), {"lost_runs": 1}, id="power cut"),
+        pytest.param(True, e.BootSeen(2, {}, (RUN,), without_process=(RUN,)), {"lost_runs": 1}, id="synced record"),
         pytest.param(True, e.BootSeen(2, {}, ended=(RUN,)), {}, id="orderly shutdown"),
         pytest.param(True, e.BootSeen(2, {RUN: 7}), {}, id="adopted"),
         pytest.param(True, e.BootSeen(2, {}, restored_start=1), {}, id="restored"),

@@ -43,7 +43,8 @@ def boot_seen(hello: Mapping[str, Any], listed: Mapping[str, Any], restored_star
     runs = [run for run in listed.get("runs", []) if not run["run"].startswith(PLATFORM_PREFIX)]
     alive = {run["run"]: int(run["pid"]) for run in runs if not run.get("ended")}
     ended = tuple(run["run"] for run in runs if run.get("ended"))
-    return BootSeen(int(hello["platform_start"]), alive, ended, restored_start)
+    without_process = tuple(run["run"] for run in runs if not (run.get("ended") or run).get("pid"))
+    return BootSeen(int(hello["platform_start"]), alive, ended, restored_start, without_process)
 
 
 def event_from(
