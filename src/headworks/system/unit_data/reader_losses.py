@@ -34,25 +34,24 @@ class ReaderLosses:
 
     async def add_totals(self, losses: Iterable[Loss], readers: DeclaredReaders) -> None:
         """Report the growth of the totals of the embedded broker."""
-        await self.add_gaps(
-            [Gap(loss.id, loss.group, loss.topic, 0, loss.records) for loss in losses if loss.is_due], readers
-        )
+        gaps = [Gap(loss.id, loss.group, loss.topic, 0, loss.records) for loss in losses if loss.is_due]
+        await self.add_gaps(gaps, readers, is_exact=True)
 
-    async def add_gaps(self, gaps: Iterable[Gap], readers: DeclaredReaders) -> None:
-        """Report the parts of the gaps that are new."""
+    async def add_gaps(self, gaps: Iterable[Gap], readers: DeclaredReaders, *, is_exact: bool = False) -> None:
+        """Report the parts of the gaps that are new. Polling an external cluster can miss part of a loss."""
         async with self._lock:
             for gap in gaps:
                 if self._reported is None:
                     self._reported = await asyncio.to_thread(self._load)
                 if (count := gap.end - max(gap.first, self._reported.get(gap.id, 0))) > 0:
-                    await self._report(gap, count, readers.unit_of(gap.group))
+                    await self._report(gap, count, readers.unit_of(gap.group), is_exact=is_exact)
                     self._reported.pop(gap.id, None)
                     self._reported = dict([*self._reported.items(), (gap.id, gap.end)][-REPORTED_MAX:])
                     self._is_stored = False
             if not self._is_stored:
                 await asyncio.to_thread(self._store)
 
-    async def _report(self, gap: Gap, count: int, unit: str) -> None:
+    async def _report(self, gap: Gap, count: int, unit: str, *, is_exact: bool) -> None:
         """The incident belongs to the unit, or else to the topic."""
         subject, key = unit or f"main/{gap.topic}", f"missed:{gap.topic}:{gap.group}"
         count += self._incidents.records_of(subject, key)
@@ -61,6 +60,8 @@ class ReaderLosses:
             text = f"{records} deleted by the size limit for dead letters before a redrive"
         else:
             text = f"{records} deleted from {gap.topic} before the consumer group {gap.group} had read {pronoun}"
+        if not is_exact:
+            text += "; it may have skipped more"
         incident = StageIncident(key, text, self._clock.now().wall, "unit" if unit else "topic", count)
         await self._incidents.add(subject, incident)
 
