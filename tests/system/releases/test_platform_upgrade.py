@@ -215,7 +215,6 @@ def test_a_good_version_passes_its_trial(platform: Upgraded) -> None:
     assert "Headworks 0.1.9; home" in platform.here.hw("status").good().out
 
 
-@pytest.mark.nightly
 def test_an_app_keeps_streaming_during_a_self_update(platform: Upgraded) -> None:
     """The new version replaces the broker, too. The programs have the library of the first version, the stage not."""
     platform.use_new()

@@ -92,6 +92,7 @@ class Installation(Struct, frozen=True):
     interpreter_dir: str = os.path.dirname(sys.executable)
     path: str = SYSTEM_PATH
     modules_dir: str = ""
+    has_current_python: bool = False  # a user's environment keeps its own Headworks after a self-update
 
     def __repr__(self) -> str:
         """Omit the secret."""
@@ -142,6 +143,7 @@ def installation_of(home: Path) -> Installation:
         directories.first,
         os.pathsep.join(filter(None, (path, directories.last))),
         directories.modules,
+        has_current_python=bool(directories.last) or directories.first == os.path.dirname(sys.executable),
     )
 
 
@@ -169,7 +171,7 @@ def expand(
     engine = location.engine(spec.streams, shared=moves) if spec.uses_topics else spec.streams
     shared_cluster = _cluster(installation.home, location.kafka_url, run) if shared else None
     shared = shared_cluster.bootstrap if shared_cluster else shared
-    own_dir = "" if installation.modules_dir else os.path.dirname(sys.executable)
+    own_dir = "" if installation.has_current_python else os.path.dirname(sys.executable)
     is_built_in = own_dir and _is_from_shipped_recipe(platform, spec)
     facts = RunFacts(
         home=installation.home,
