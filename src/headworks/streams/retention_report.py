@@ -37,15 +37,19 @@ class Gap(msgspec.Struct, frozen=True):
     end: int
 
 
-class Risk(msgspec.Struct, frozen=True, order=True):
-    """A declared reader is so far behind that a limit threatens its records.
-
-    With `passed`, some are already deleted. With `overtaken`, it has since moved on, and may have skipped them.
-    """
+class Skip(msgspec.Struct, frozen=True, order=True):
+    """A group has moved past records that an external cluster may have deleted before it read them."""
 
     group: str
     topic: str
-    limit: Literal["time", "size", "passed", "overtaken"]
+
+
+class Risk(msgspec.Struct, frozen=True, order=True):
+    """A declared reader is so far behind that a limit threatens its records. With `passed`, some are deleted."""
+
+    group: str
+    topic: str
+    limit: Literal["time", "size", "passed"]
 
 
 class RetentionReport(msgspec.Struct, frozen=True):
@@ -53,6 +57,7 @@ class RetentionReport(msgspec.Struct, frozen=True):
 
     losses: list[Loss] = []
     gaps: list[Gap] = []
+    skips: list[Skip] = []
     risks: list[Risk] = []
     trimmed: list[str] = []  # topics whose consumed records were recently deleted to free space
     refusing: dict[str, list[str]] = {}  # by topic that refuses writes, the readers whose backlog fills the disk

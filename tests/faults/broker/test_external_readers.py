@@ -10,7 +10,7 @@ import pytest
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.declared_readers import DeclaredReaders
 from headworks.streams.log.record_batch import Record
-from headworks.streams.retention_report import RetentionReport, Risk
+from headworks.streams.retention_report import RetentionReport, Skip
 from headworks.system.processes import remote_readers
 from support.broker_server import running
 
@@ -24,18 +24,29 @@ def client(tmp_path_factory):
         yield connected
 
 
+@pytest.fixture(autouse=True)
+def no_topics_left(client):
+    yield
+    for topic, _ in client.committed(GROUP):
+        client.delete_topic(topic)
+
+
+def limits(time_s, size=-1):
+    return {"retention.ms": str(time_s * 1000), "retention.bytes": str(size)}
+
+
 class Backlog:
     """A group that had read one of three records at the first check."""
 
-    def __init__(self, client, age_s=600):
+    def __init__(self, client, age_s=600, configs=None):
         self.client, self.topic = client, uuid.uuid4().hex
         self.external = remote_readers.ExternalReaders()
-        self.create(age_s)
+        self.create(age_s, configs)
         self.commit(1)
         assert self.inspect() == RetentionReport()
 
-    def create(self, age_s):
-        self.client.create_topic(self.topic, 1, {})
+    def create(self, age_s, configs=None):
+        self.client.create_topic(self.topic, 1, configs or {})
         self.client.producer().append(self.topic, [Record(None, b"1", (), int((time.time() - age_s) * 1000))] * 3)
 
     def commit(self, offset):
@@ -48,15 +59,41 @@ class Backlog:
         return self.external.inspect(self.client, READERS, {}, only_group)
 
 
-def test_an_offset_reset_between_two_checks_is_reported_for_an_hour(client, monkeypatch):
-    backlog = Backlog(client)
+@pytest.mark.parametrize(
+    ("age_s", "configs"),
+    [
+        (600, {}),
+        (2000, limits(3600)),
+        (55, limits(100)),
+        (600, limits(3600, size=10**9)),
+        (600, {"retention.ms": "3600000"}),
+        (600, {"retention.bytes": "-1"}),
+    ],
+)
+def test_an_offset_reset_between_two_checks_is_reported_once(client, age_s, configs):
+    backlog = Backlog(client, age_s, configs)
     backlog.expire()
     backlog.commit(3)
-    for _ in range(2):
-        assert backlog.inspect() == RetentionReport(risks=[Risk(GROUP, backlog.topic, "overtaken")])
-    monotonic = time.monotonic
-    monkeypatch.setattr(time, "monotonic", lambda: monotonic() + 3600)
+    assert backlog.inspect(GROUP) == RetentionReport()
+    assert backlog.inspect() == RetentionReport(skips=[Skip(GROUP, backlog.topic)])
     assert backlog.inspect() == RetentionReport()
+
+
+def test_a_batch_job_may_purge_its_records_long_before_they_expire(client):
+    backlog = Backlog(client, 600, limits(86_400))
+    assert backlog.external.next_check_s > 60
+    backlog.commit(3)
+    backlog.expire()
+    assert backlog.inspect() == RetentionReport()
+
+
+def test_a_skip_after_a_reduction_of_the_retention_is_reported(client):
+    backlog = Backlog(client, 600, limits(86_400))
+    client.change_configs(backlog.topic, limits(20))
+    backlog.expire()
+    backlog.commit(3)
+    assert backlog.inspect().skips == [Skip(GROUP, backlog.topic)]
+    assert backlog.external.next_check_s == 10
 
 
 def test_records_that_expire_after_the_group_has_caught_up_are_not_reported(client):
@@ -75,11 +112,11 @@ def test_a_group_without_lag_may_purge_the_records_that_it_has_read(client):
 
 
 @pytest.mark.parametrize("only_group", ["", GROUP])
-def test_a_proven_loss_is_not_also_reported_as_a_risk(client, only_group):
+def test_a_proven_loss_is_not_also_reported_as_a_skip(client, only_group):
     backlog = Backlog(client)
     backlog.expire()
     report = backlog.inspect(only_group)
-    assert [(gap.first, gap.end) for gap in report.gaps] == [(1, 3)] and not report.risks
+    assert [(gap.first, gap.end) for gap in report.gaps] == [(1, 3)] and not report.skips
     backlog.commit(3)
     assert backlog.inspect() == RetentionReport()
 

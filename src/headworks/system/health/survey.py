@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from math import inf
 from pathlib import Path
 
@@ -46,7 +47,7 @@ INITIAL_DELAY_S = 3.0  # stays out of the way during startup
 INTERVAL_S_MIN = 2.0  # between surveys that a change requests
 OUTCOMES = {  # of conditions that end without a repair
     "retention:": "the records were read or have expired",
-    "retention-skip:": "no longer observed; any skipped records remain lost",
+    "retention-skip:": "acknowledged or expired; any skipped records remain lost",
     "faults:stage:": "acknowledged",
 }
 INLINE_MAX = 500  # instances; more are examined in a thread
@@ -95,6 +96,8 @@ class ConditionSurvey:
         await asyncio.sleep(INITIAL_DELAY_S)
         while True:
             self._requested.clear()
+            with suppress(Error):  # on a full disk, the next survey tries again
+                await self._context.unit_data.incidents.expire(self._context.clock.now().wall)
             await self.current()
             if not self.is_complete:
                 self.is_complete = True

@@ -41,7 +41,6 @@ _RISKS = {
     "time": "has unread records of {topic} that are older than half of its retention",
     "size": "has unread records that fill more than half of the size limit of {topic}",
     "passed": "is behind the oldest record of {topic}, so retention has deleted records that it may not have delivered",
-    "overtaken": "may have skipped records of {topic}, which were deleted within the last hour while it was behind",
 }
 
 
@@ -103,6 +102,9 @@ class ReaderWatch:
         self._context.controller.conditions.set("readers", self._conditions(replace(report, risks=risks)))
         with suppress(Error):  # on a full disk, the next turn tries again
             await self._losses.add_totals(report.losses, self._registry.readers)
+            await self._losses.report_suspected()
+        if self._remote_risks:
+            return min(LOCAL_S, max(0.0, self._remote_at - time.monotonic()))
         return LOCAL_S
 
     def _stage_groups(self) -> Iterator[tuple[tuple[str, str], tuple[str, ...]]]:
@@ -172,7 +174,12 @@ class ReaderWatch:
                 publish(client, readers, streams.nodes.here)
                 return RetentionReport()
 
-        report = await asyncio.to_thread(check)
+        try:
+            report = await asyncio.to_thread(check)
+        finally:
+            if streams.is_cluster:
+                self._remote_at = min(self._remote_at, time.monotonic() + external.next_check_s)
+        self._losses.suspect(report.skips, readers)
         await self._losses.add_gaps(report.gaps, readers)
         return report.risks
 
@@ -195,7 +202,7 @@ class ReaderWatch:
                 command="hw topic ls",
                 kind=Kind.DISK,
             )
-        for id, risk in {_condition_id(risk): risk for risk in report.risks}.items():
+        for id, risk in {f"retention:{risk.topic}:{risk.group}": risk for risk in report.risks}.items():
             unit = readers.unit_of(risk.group)
             yield Condition(
                 id,
@@ -205,11 +212,6 @@ class ReaderWatch:
                 affects=(unit or risk.topic,),
                 kind=Kind.RETENTION,
             )
-
-
-def _condition_id(risk: Risk) -> str:
-    prefix = "retention-skip" if risk.limit == "overtaken" else "retention"
-    return f"{prefix}:{risk.topic}:{risk.group}"
 
 
 def _names(names: Iterable[str]) -> str:

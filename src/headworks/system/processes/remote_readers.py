@@ -9,28 +9,20 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Mapping
-from typing import NamedTuple
+from functools import cache, partial
 
+from headworks.errors import Denied, NotFound
 from headworks.model.specs import TopicSpec
 from headworks.model.stages import stage_of_group
 from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.client.topics import configs_of
 from headworks.streams.declared_readers import NODE_GROUP, DeclaredReaders, is_read_position
-from headworks.streams.retention_report import RISK_FRACTION, Gap, RetentionReport, Risk
+from headworks.streams.retention_report import RISK_FRACTION, Gap, RetentionReport, Risk, Skip
+from headworks.system.processes.reader_skips import GroupPartition, Limits, Position, SkipDetector
 
 METADATA_BYTES_MAX = 4096  # of an offset
-LAGGING_S = 60.0  # a group lags if its oldest unread record is older than this
-OVERTAKEN_REPORTED_S = 3600.0
 Offsets = dict[str, dict[TopicPartition, int]]  # by group
-
-
-class GroupPartition(NamedTuple):
-    """A group's use of a partition. A recreated topic has another id."""
-
-    group: str
-    topic_id: str
-    topic: str
-    partition: int
 
 
 def _positions(client: KafkaClient, readers: DeclaredReaders, only_group: str = "") -> tuple[Offsets, dict[str, str]]:
@@ -63,81 +55,68 @@ def publish(client: KafkaClient, readers: DeclaredReaders, node: str) -> None:
             client.commit_offsets(marker, {(topic, 0): 0}, text)
 
 
-class Overtaking:
-    """Detects that retention may have overtaken a lagging group between two checks.
-
-    A client then resets its offset and commits again, which leaves no gap. From outside, that looks the same as reading
-    the records just in time, so it is a risk and not a proven loss.
-    """
-
-    def __init__(self) -> None:
-        self._lagging: dict[GroupPartition, int] = {}  # the first unread offsets at the previous check
-        self._reported_until: dict[Risk, float] = {}  # monotonic
-
-    def check(self, starts: Mapping[GroupPartition, int], lagging: dict[GroupPartition, int]) -> list[Risk]:
-        """`starts` has the first retained offset of each partition. Returns the recent risks."""
-        now = time.monotonic()
-        for reader, unread in self._lagging.items():
-            if unread < starts.get(reader, 0):
-                self._reported_until[Risk(reader.group, reader.topic, "overtaken")] = now + OVERTAKEN_REPORTED_S
-        self._lagging = lagging
-        self._reported_until = {risk: until for risk, until in self._reported_until.items() if until > now}
-        return list(self._reported_until)
-
-    def forget(self, reader: GroupPartition) -> None:
-        """Call this for a gap, which is reported as a loss instead."""
-        self._lagging.pop(reader, None)
-
-
 class ExternalReaders:
     """Compares offsets with the topics of one external cluster."""
 
     def __init__(self) -> None:
         self._read_until: dict[tuple[str, TopicPartition, int], int] = {}  # past the transaction markers at an offset
-        self._overtaking = Overtaking()
+        self._skips = SkipDetector()
+
+    @property
+    def next_check_s(self) -> float:
+        """The longest delay after `inspect` that cannot hide the expiry of unread records."""
+        return self._skips.next_check_s
 
     def inspect(
         self, client: KafkaClient, readers: DeclaredReaders, topics: Mapping[str, TopicSpec], only_group: str = ""
     ) -> RetentionReport:
-        """The records that groups have missed, and the groups that have used half of a declared time limit."""
+        """The records that groups have or may have missed, and the groups that have used half of a declared limit."""
         offsets, ids = _positions(client, readers, only_group)
         partitions = sorted({partition for group_offsets in offsets.values() for partition in group_offsets})
         starts, ends = (client.offsets_and_damage(partitions, edge)[0] if partitions else {} for edge in (START, END))
         gaps, risks, read_until = list[Gap](), set[Risk](), dict[tuple[str, TopicPartition, int], int]()
-        retained_from, lagging = dict[GroupPartition, int](), dict[GroupPartition, int]()
+        positions: dict[GroupPartition, Position] = {}
+        limits_of = cache(partial(_limits, client, topics))
         for group, group_offsets in offsets.items():
             for partition in group_offsets.keys() & starts.keys() & ends.keys():
                 topic, key = partition[0], (group, partition, group_offsets[partition])
                 offset = self._read_until.get(key, group_offsets[partition])
                 reader = GroupPartition(group, ids[topic], *partition)
-                retained_from[reader] = starts[partition]
+                unread_at = None
                 if offset < starts[partition] and stage_of_group(group):
                     risks.add(Risk(group, topic, "passed"))
                 elif offset < starts[partition]:
-                    self._overtaking.forget(reader)
+                    self._skips.forget(reader)
                     gaps.append(
                         Gap(f"{group} {ids[topic]} {topic}-{partition[1]}", group, topic, offset, starts[partition])
                     )
                 elif offset < ends[partition]:
                     keep_s = topics[topic].retention_s if topic in topics else None
-                    offset, oldest_ms = _first_unread(client, partition, offset)
-                    age_s = 0.0 if oldest_ms is None else time.time() - oldest_ms / 1000
-                    if keep_s and age_s > keep_s * RISK_FRACTION:
+                    offset, unread_at = _first_unread(client, partition, offset)
+                    if keep_s and unread_at is not None and time.time() - unread_at > keep_s * RISK_FRACTION:
                         risks.add(Risk(group, topic, "time"))
-                    if age_s > LAGGING_S and not stage_of_group(group):  # a stage reports its own losses
-                        lagging[reader] = offset
                 read_until[key] = offset
-        if not only_group:
-            self._read_until = read_until
-            risks.update(self._overtaking.check(retained_from, lagging))
-        return RetentionReport(gaps=gaps, risks=sorted(risks))
+                if not only_group and not stage_of_group(group):  # a stage reports its own losses
+                    positions[reader] = Position(limits_of(topic), starts[partition], offset, unread_at)
+        if only_group:
+            return RetentionReport(gaps=gaps, risks=sorted(risks))
+        self._read_until = read_until
+        skips = {Skip(reader.group, reader.topic) for reader in self._skips.check(positions, time.time())}
+        return RetentionReport(gaps=gaps, risks=sorted(risks), skips=sorted(skips))
 
 
-def _first_unread(client: KafkaClient, partition: TopicPartition, offset: int) -> tuple[int, int | None]:
+def _limits(client: KafkaClient, topics: Mapping[str, TopicSpec], topic: str) -> Limits:
+    try:
+        return Limits.of(client.topic_configs(topic))
+    except (Denied, NotFound):  # a user that may read a topic need not have access to its settings
+        return Limits.of(configs_of(topics[topic], embedded=False) if topic in topics else {})
+
+
+def _first_unread(client: KafkaClient, partition: TopicPartition, offset: int) -> tuple[int, float | None]:
     """The offset and timestamp of the next record; without one, the offset up to which there is none."""
     for batch in client.fetch({partition: offset}):
         for record in batch.records:
             if record.offset >= offset:
-                return record.offset, record.timestamp_ms
+                return record.offset, record.timestamp_ms / 1000
         offset = max(offset, batch.following)
     return offset, None

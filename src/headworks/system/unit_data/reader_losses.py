@@ -17,19 +17,20 @@ from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.streams.declared_readers import REDRIVE_GROUP, DeclaredReaders
-from headworks.streams.retention_report import Gap, Loss
-from headworks.system.unit_data.stage_incidents import StageIncident, StageIncidents
+from headworks.streams.retention_report import Gap, Loss, Skip
+from headworks.system.unit_data.stage_incidents import SKIP_KEY, StageIncident, StageIncidents
 
 REPORTED_MAX = 10_000  # the least recently changed entries are evicted first
 
 
 class ReaderLosses:
-    """Both methods raise Unavailable on a full disk, and can be repeated."""
+    """The coroutines raise Unavailable on a full disk, and can be repeated."""
 
     def __init__(self, home: Path, incidents: StageIncidents, clock: Clock) -> None:
         self._path, self._incidents, self._clock = home / Layout.READER_LOSSES, incidents, clock
         self._reported: dict[str, int] | None = None  # a count for a `Loss`, an offset for a `Gap`
         self._is_stored = True
+        self._suspected: dict[Skip, str] = {}  # not yet reported, with the unit of the group
         self._lock = asyncio.Lock()
 
     async def add_totals(self, losses: Iterable[Loss], readers: DeclaredReaders) -> None:
@@ -50,6 +51,22 @@ class ReaderLosses:
                     self._is_stored = False
             if not self._is_stored:
                 await asyncio.to_thread(self._store)
+
+    def suspect(self, skips: Iterable[Skip], readers: DeclaredReaders) -> None:
+        """Queue skips for `report_suspected`. Unlike a gap, a skip is visible to only one check."""
+        self._suspected.update({skip: readers.unit_of(skip.group) for skip in skips})
+
+    async def report_suspected(self) -> None:
+        """Report the queued skips."""
+        for skip, unit in list(self._suspected.items()):
+            key = f"{SKIP_KEY}:{skip.topic}:{skip.group}"
+            text = (
+                f"the consumer group {skip.group} may have skipped records of {skip.topic}, "
+                "which were deleted while it was behind"
+            )
+            incident = StageIncident(key, text, self._clock.now().wall, "unit" if unit else "topic")
+            await self._incidents.add(unit or f"main/{skip.topic}", incident)
+            del self._suspected[skip]
 
     async def _report(self, gap: Gap, count: int, unit: str, *, is_exact: bool) -> None:
         """The incident belongs to the unit, or else to the topic."""

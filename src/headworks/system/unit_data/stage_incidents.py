@@ -1,7 +1,8 @@
 """Stores the incidents that stages report (`stage/incidents.py`), and the records that other readers have missed
 (`reader_losses.py`).
 
-Each is a condition until an operator acknowledges it, also after restarts of the unit or platform.
+Each is a condition until an operator acknowledges it, also after restarts of the unit or platform. A loss that
+is only suspected is a warning, and also expires.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from headworks.errors import Unavailable
 from headworks.foundation import files
@@ -23,6 +25,8 @@ from headworks.names import short
 
 INCIDENTS_MAX = 10  # per stage; older ones remain only in its log
 LOG_KEY = "log"  # the first part of the key of an incident from `incident_log`
+SKIP_KEY = "retention-skip"  # the same for a suspected loss, whose key is the ID of its condition
+SUSPECTED_S = 3600.0
 
 
 class StageIncident(msgspec.Struct, frozen=True):
@@ -33,6 +37,15 @@ class StageIncident(msgspec.Struct, frozen=True):
     at: float
     about: Literal["stage", "unit", "topic"] = "stage"  # a topic stands for its readers that are not local units
     records: int = 0  # that were missed, if a later incident may add to them
+
+    @property
+    def is_suspected(self) -> bool:
+        """Whether the records may have been read after all."""
+        return self.key.startswith(f"{SKIP_KEY}:")
+
+    def has_expired(self, now: float) -> bool:
+        """A clock that was set back does not prolong a warning indefinitely."""
+        return self.is_suspected and abs(now - self.at) >= SUSPECTED_S
 
 
 class StageIncidents:
@@ -61,7 +74,18 @@ class StageIncidents:
         """Store an incident durably."""
         async with self._lock:
             others = [other for other in self._by_stage.get(stage, ()) if other.key != incident.key]
-            await self._store(self._by_stage | {stage: [*others, incident][-INCIDENTS_MAX:]})
+            proven_last = sorted([*others, incident], key=lambda item: not item.is_suspected)
+            await self._store(self._by_stage | {stage: proven_last[-INCIDENTS_MAX:]})
+
+    async def expire(self, now: float) -> None:
+        """Remove the suspected losses that have been reported for long enough."""
+        async with self._lock:
+            remaining = {
+                stage: [incident for incident in incidents if not incident.has_expired(now)]
+                for stage, incidents in self._by_stage.items()
+            }
+            if remaining != self._by_stage:
+                await self._store({stage: incidents for stage, incidents in remaining.items() if incidents})
 
     async def acknowledge(self, stage: str) -> list[StageIncident]:
         """Remove the incidents of a stage, and return them."""
@@ -80,7 +104,13 @@ class StageIncidents:
 
     def _publish(self, by_stage: dict[str, list[StageIncident]]) -> None:
         self._by_stage = by_stage
-        self._faults.set("stages", (_fault(stage, incident) for stage in by_stage for incident in by_stage[stage]))
+        listed = [(stage, incident) for stage, incidents in by_stage.items() for incident in incidents]
+        self._faults.set("stages", (_fault(stage, item) for stage, item in listed if not item.is_suspected))
+        self._faults.set("skips", (_warning(stage, item) for stage, item in listed if item.is_suspected))
+
+
+def _warning(subject: str, incident: StageIncident) -> Condition:
+    return replace(_fault(subject, incident), id=incident.key, kind=Kind.RETENTION)
 
 
 def _fault(stage: str, incident: StageIncident) -> Condition:
