@@ -13,7 +13,7 @@ services:
 
   recorder:
     command: [python, recorder.py, --every, "2"]
-    data: {directory: "${home}/recorder"}
+    data: true
     env: {RECORDER_DATA: "${data_dir}"}
     ready: {notify: 60s}
     watchdog: 60s           # restarted if it sends no heartbeat for this long

@@ -79,6 +79,15 @@ def test_an_example_is_copied_whole(name: str, tmp_path: Path) -> None:
     assert all((tmp_path / "new" / file).read_bytes() == (ROOT / source / file).read_bytes() for file in expected)
 
 
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_an_example_is_a_valid_platform(name: str, tmp_path: Path) -> None:
+    call("--example", name, str(tmp_path))
+    file = tmp_path / "platform.yaml"
+    if name == "patroni":  # an addition to an existing platform
+        file.write_text(f"{file.read_text()}platform: plant\n")
+    assert validate([file]) == ()
+
+
 def test_the_station_keeps_its_released_units_and_topics(tmp_path: Path) -> None:
     call("--example", "station", str(tmp_path))
     assert validate([tmp_path / "platform.yaml"]) == ()
