@@ -183,6 +183,12 @@ def test_widening_never_rounds_a_number(
     assert [Decimal(str(number)) for number in merged(tmp_path, "n")] == [*map(Decimal, numbers)]
 
 
+@pytest.mark.parametrize(("number", "kind"), [(-10211980181682034, float), (2**70, float), (2**53 + 1, str)])
+def test_a_declared_double_may_be_spelled_as_an_exact_integer(tmp_path: Path, number: int, kind: type) -> None:
+    files(tmp_path, [typed('{"n":0.5}', n="float64"), typed(f'{{"n":{number}}}', n="float64")], 1)
+    assert merged(tmp_path, "n") == [kind(0.5), kind(number)]
+
+
 def test_a_double_column_does_not_round_a_declared_decimal(tmp_path: Path) -> None:
     files(tmp_path, [{"n": 0.5}, typed('{"n":0.032933265291584413}', n="decimal")], 1)
     assert merged(tmp_path, "n") == ["0.5", "0.032933265291584413"]

@@ -102,7 +102,8 @@ class Columns:
                 if _rounds_decimals(values, declared.get(name), candidate):
                     continue
                 with suppress(Refused, pa.ArrowInvalid, pa.ArrowTypeError, TypeError, OverflowError):
-                    arrays.append(_array(values, candidate))
+                    is_double = candidate == declared.get(name) == FLOAT64
+                    arrays.append(_doubles(values) if is_double else _array(values, candidate))
                     is_small = (before is None or before.fits_double) and _fits_double(values, candidate)
                     self._columns[name] = ColumnState(candidate, is_small)
                     if candidate == TEXT and not declared.get(name) and _NUMBERS.intersection(map(type, values)):
@@ -219,6 +220,14 @@ def _array(values: list[Any], field_type: FieldType) -> pa.Array:
     if field_type == TEXT:
         return pa.array([None if value is None else field_text(value) for value in values], pa.string())
     return pa.array([coerce(value, field_type) for value in values], _arrow_type(field_type))
+
+
+def _doubles(values: list[Any]) -> pa.Array:
+    """JSON may spell a large double as an integer, which Arrow rejects above 2**53 even if it is exact."""
+    try:
+        return _array(values, FLOAT64)
+    except (pa.ArrowInvalid, OverflowError):
+        return pa.array([coerce(value, FLOAT64) for value in values], pa.float64())
 
 
 def _rounds_decimals(values: list[Any], declared: FieldType | None, candidate: FieldType) -> bool:
