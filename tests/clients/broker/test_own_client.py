@@ -6,18 +6,20 @@ import itertools
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from headworks.errors import Conflict, NotFound, Unavailable
+from headworks.errors import Conflict, NotFound, Refused, Unavailable
 from headworks.model.specs import TopicSpec
 from headworks.streams.client import dead_letters, group_offsets, topics
 from headworks.streams.client.connect import connect
 from headworks.streams.client.consumer import Consumer
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, START, WRITER_REPLACED, ConsumerRecord, KafkaClient, Move
+from headworks.streams.client.next_records import next_records
 from headworks.streams.log.record_batch import Record, header_text
 from headworks.streams.protocol.api import Api
 from headworks.streams.protocol.groups import LeaveGroup
@@ -39,6 +41,36 @@ def topic(cluster: KafkaClient, name: str) -> str:
     assert topics.declare(cluster, [TopicSpec(name, 3)], embedded=False) == {}
     cluster.persist(lambda: cluster.offsets([(name, number) for number in range(3)], START))
     return name
+
+
+def test_topic_settings_include_the_defaults_on_request(cluster: KafkaClient, name: str) -> None:
+    topics.create(cluster, name, 1, {})
+    assert "retention.bytes" not in cluster.topic_configs(name)
+    assert cluster.topic_configs(name, with_defaults=True)["retention.bytes"] == "-1"
+
+
+def test_next_records_skip_markers_and_omit_deleted_offsets(cluster: KafkaClient, topic: str) -> None:
+    plain, emptied, transactional = ((topic, number) for number in range(3))
+    now_ms = int(time.time() * 1000)
+    records = [Record(None, b"1", (), now_ms + number) for number in range(3)]
+    producer = cluster.producer()
+    producer.append(topic, records, 0)
+    producer.append(topic, records, 1)
+    cluster.delete_records([emptied])
+    producer.append(topic, records, 1)
+    writer = cluster.transactions(topic)
+    writer.append(topic, records, 2)
+    writer.abort()
+    wait_for(lambda: cluster.offsets([transactional], END) == {transactional: 4}, "the marker")
+    expected = {
+        (plain, 0): (0, now_ms),
+        (plain, 2): (2, now_ms + 2),
+        (emptied, 3): (3, now_ms),
+        (transactional, 1): (4, None),
+    }
+    assert next_records(cluster, [(emptied, 2), *expected]) == expected
+    with pytest.raises(Refused):
+        next_records(cluster, [(plain, 9)])
 
 
 def test_topics_converge_to_their_declarations(cluster: KafkaClient, topic: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 import uuid
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,6 +16,7 @@ from headworks.system.processes import remote_readers
 from support.broker_server import running
 
 GROUP = "main.report"
+SIZE_LIMIT = {"retention.bytes": "1000000000"}
 READERS = DeclaredReaders(units={GROUP: "main/report"})
 
 
@@ -31,22 +33,22 @@ def no_topics_left(client):
         client.delete_topic(topic)
 
 
-def limits(time_s, size=-1):
-    return {"retention.ms": str(time_s * 1000), "retention.bytes": str(size)}
+def limits(time_s):
+    return {"retention.ms": str(time_s * 1000)}
 
 
 class Backlog:
     """A group that had read one of three records at the first check."""
 
-    def __init__(self, client, age_s=600, configs=None):
+    def __init__(self, client, age_s=600, configs=SIZE_LIMIT):
         self.client, self.topic = client, uuid.uuid4().hex
         self.external = remote_readers.ExternalReaders()
         self.create(age_s, configs)
         self.commit(1)
         assert self.inspect() == RetentionReport()
 
-    def create(self, age_s, configs=None):
-        self.client.create_topic(self.topic, 1, configs or {})
+    def create(self, age_s, configs=SIZE_LIMIT):
+        self.client.create_topic(self.topic, 1, configs)
         self.client.producer().append(self.topic, [Record(None, b"1", (), int((time.time() - age_s) * 1000))] * 3)
 
     def commit(self, offset):
@@ -60,15 +62,7 @@ class Backlog:
 
 
 @pytest.mark.parametrize(
-    ("age_s", "configs"),
-    [
-        (600, {}),
-        (2000, limits(3600)),
-        (55, limits(100)),
-        (600, limits(3600, size=10**9)),
-        (600, {"retention.ms": "3600000"}),
-        (600, {"retention.bytes": "-1"}),
-    ],
+    ("age_s", "configs"), [(4 * 86_400, {}), (2000, limits(3600)), (55, limits(100)), (600, SIZE_LIMIT)]
 )
 def test_an_offset_reset_between_two_checks_is_reported_once(client, age_s, configs):
     backlog = Backlog(client, age_s, configs)
@@ -128,3 +122,25 @@ def test_offsets_of_a_deleted_topic_are_not_compared_with_its_successor(client):
     backlog.commit(3)
     backlog.expire()
     assert backlog.inspect() == RetentionReport()
+
+
+def test_a_deletion_during_a_check_hides_no_other_loss(client, monkeypatch):
+    lost, expiring = Backlog(client), Backlog(client)
+    lost.expire()
+    fetch = client.fetch
+
+    def fetch_after_expiry(positions):
+        expiring.expire()
+        return fetch(positions)
+
+    monkeypatch.setattr(client, "fetch", fetch_after_expiry)
+    report = expiring.inspect()
+    assert [gap.topic for gap in report.gaps] == [lost.topic]
+    assert report.skips == [Skip(GROUP, expiring.topic)]
+
+
+def test_one_fetch_serves_all_topics(client, monkeypatch):
+    *_, backlog = (Backlog(client) for _ in range(5))
+    monkeypatch.setattr(client, "fetch", fetch := Mock(wraps=client.fetch))
+    assert backlog.inspect() == RetentionReport()
+    assert fetch.call_count == 1

@@ -25,9 +25,9 @@ def suspects_of(retention_s, written_at, committed_after_s):
     suspects = []
     now = 0.0
     while (age_s := now - written_at) < retention_s + 2 * REMOTE_S:
-        unread_at = written_at if 0 <= age_s < committed_after_s else None
-        position = Position(limits, int(age_s >= retention_s), int(age_s >= committed_after_s), unread_at)
-        suspects += detector.check({READER: position}, now)
+        timestamp_ms = round(written_at * 1000) if 0 <= age_s < committed_after_s else None
+        position = Position(int(age_s >= retention_s), int(age_s >= committed_after_s), timestamp_ms)
+        suspects += detector.check({READER: position}, {"orders": limits}, now)
         assert detector.next_check_s >= 1
         now += min(REMOTE_S, detector.next_check_s)
     return suspects
@@ -44,6 +44,24 @@ def test_a_record_that_is_read_seconds_before_it_expires_is_not_reported(retenti
     committed_after_s = max(retention_s - 5.1, retention_s / 2)
     for tenths in range(0, 600, 7):
         assert suspects_of(retention_s, tenths / 10, committed_after_s) == []
+
+
+@pytest.mark.parametrize(
+    ("configs", "suspects"),
+    [
+        ({}, [READER]),
+        ({"retention.ms": "3600000"}, [READER]),
+        ({"retention.bytes": "-1"}, [READER]),
+        ({"retention.ms": "-1", "retention.bytes": "-1"}, []),
+        ({"retention.ms": "1000", "cleanup.policy": "compact"}, []),
+    ],
+)
+@pytest.mark.parametrize("position", [Position(1, 1), Position(0, 0, was_deleted=True)])
+def test_a_deletion_is_suspect_unless_the_settings_rule_out_retention(configs, suspects, position):
+    detector = SkipDetector()
+    limits = {"orders": Limits.of(configs)}
+    assert detector.check({READER: Position(0, 0, 0)}, limits, 61) == []
+    assert detector.check({READER: position}, limits, 121) == suspects
 
 
 @pytest.fixture

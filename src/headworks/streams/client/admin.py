@@ -38,12 +38,14 @@ def add_partitions(cluster: Cluster, name: str, count: int) -> None:
     check(response.error, f"resize {name} to {count} partitions", response.message)
 
 
-def configs(cluster: Cluster, name: str) -> dict[str, str]:
-    """The non-default settings of a topic."""
+def configs(cluster: Cluster, name: str, *, with_defaults: bool = False) -> dict[str, str]:
+    """The non-default settings of a topic, or all of them."""
     request = DescribeConfigs.Request(resources=[DescribeConfigs.Request.Resource(type=TOPIC, name=name)])
     response = cluster.ask(DescribeConfigs, request).resources[0]
     check(response.error, f"describe topic {name}", response.message)
-    return {config.name: config.value or "" for config in response.configs if config.source == FROM_TOPIC}
+    return {
+        config.name: config.value or "" for config in response.configs if with_defaults or config.source == FROM_TOPIC
+    }
 
 
 def change_configs(cluster: Cluster, name: str, desired: Mapping[str, str | None]) -> None:

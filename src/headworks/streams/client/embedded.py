@@ -32,8 +32,8 @@ class EmbeddedClient(Cluster):
     def add_partitions(self, name: str, count: int) -> None:
         admin.add_partitions(self, name, count)
 
-    def topic_configs(self, name: str) -> dict[str, str]:
-        return admin.configs(self, name)
+    def topic_configs(self, name: str, *, with_defaults: bool = False) -> dict[str, str]:
+        return admin.configs(self, name, with_defaults=with_defaults)
 
     def change_configs(self, name: str, configs: Mapping[str, str | None]) -> None:
         admin.change_configs(self, name, configs)

@@ -208,8 +208,8 @@ class KafkaClient(Protocol):
     def add_partitions(self, name: str, count: int) -> None:
         """Increase a topic's partitions to a total of `count`."""
 
-    def topic_configs(self, name: str) -> dict[str, str]:
-        """The non-default settings of a topic."""
+    def topic_configs(self, name: str, *, with_defaults: bool = False) -> dict[str, str]:
+        """The non-default settings of a topic, or all of them."""
 
     def change_configs(self, name: str, configs: Mapping[str, str | None]) -> None:
         """Change settings of a topic; None restores the default."""

@@ -229,13 +229,13 @@ class ClusterClient:
         future = self._admin.create_partitions([NewPartitions(name, count)], request_timeout=REQUEST_TIMEOUT_S)[name]
         self._result(future, f"resize {name} to {count} partitions")
 
-    def topic_configs(self, name: str) -> dict[str, str]:
+    def topic_configs(self, name: str, *, with_defaults: bool = False) -> dict[str, str]:
         topic_source = ConfigSource.DYNAMIC_TOPIC_CONFIG.value
         entries = self._retry_until_propagated([name], lambda: self._configs(name))
         return {
             entry.name: entry.value or ""
             for entry in entries
-            if getattr(entry.source, "value", entry.source) == topic_source
+            if with_defaults or getattr(entry.source, "value", entry.source) == topic_source
         }
 
     def _configs(self, name: str) -> list[ConfigEntry]:

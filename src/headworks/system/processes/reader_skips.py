@@ -28,35 +28,41 @@ class GroupPartition(NamedTuple):
 
 
 class Limits(NamedTuple):
-    """The retention of a topic, as far as its own settings show it."""
+    """The retention of a topic."""
 
     time_s: float = inf
-    is_time_only: bool = False  # no size limit or unknown default of the cluster can delete younger records
+    is_time_only: bool = False  # no size limit or unknown setting can delete younger records
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> Limits:
-        """`configs` has the non-default settings of the topic."""
+        """A setting that `configs` lacks is unknown."""
+        if configs.get("cleanup.policy") == "compact":
+            return cls(is_time_only=True)
         time_ms = int(configs.get("retention.ms") or -1)
         has_no_size_limit = int(configs.get("retention.bytes") or 0) < 0
         return cls(time_ms / 1000 if time_ms >= 0 else inf, "retention.ms" in configs and has_no_size_limit)
+
+    def may_delete(self, age_s: float) -> bool:
+        """Otherwise a record of this age was purged on request, as some clients do after reading it."""
+        return not self.is_time_only or age_s > self.time_s * RISK_FRACTION
+
+    def next_check_s(self, age_s: float) -> float:
+        """Half the time until a record of this age can expire, so that a check sees the lag before it does."""
+        shortest_s = max(CHECK_S_MIN, min(EXPIRING_CHECK_S, self.time_s / 4))
+        return max(shortest_s, (self.time_s - age_s) / 2)
 
 
 class Position(NamedTuple):
     """A group's position in a partition at one check."""
 
-    limits: Limits
     start: int  # the first retained offset
     offset: int  # the first unread offset
-    unread_at: float | None  # the timestamp of that record, if it exists
+    timestamp_ms: int | None = None  # of that record, if it exists
+    was_deleted: bool = False  # that record, during the check
 
     def age_s(self, now: float) -> float:
         """The age of the oldest unread record."""
-        return 0.0 if self.unread_at is None else max(0.0, now - self.unread_at)
-
-    def next_check_s(self, now: float) -> float:
-        """Half the time until an unread record can expire, so that a check sees the lag before it does."""
-        shortest_s = max(CHECK_S_MIN, min(EXPIRING_CHECK_S, self.limits.time_s / 4))
-        return max(shortest_s, (self.limits.time_s - self.age_s(now)) / 2)
+        return 0.0 if self.timestamp_ms is None else max(0.0, now - self.timestamp_ms / 1000)
 
 
 class SkipDetector:
@@ -66,27 +72,26 @@ class SkipDetector:
         self._lagging: dict[GroupPartition, Position] = {}
         self.next_check_s = inf
 
-    def check(self, positions: Mapping[GroupPartition, Position], now: float) -> list[GroupPartition]:
+    def check(
+        self, positions: Mapping[GroupPartition, Position], by_topic: Mapping[str, Limits], now: float
+    ) -> list[GroupPartition]:
         """Return the readers that may have skipped records since the previous check."""
-        suspects = [
-            reader
-            for reader, previous in self._lagging.items()
-            if reader in positions and _was_overtaken(previous, positions[reader], now)
-        ]
-        self._lagging = {
-            reader: position
-            for reader, position in positions.items()
-            if position.age_s(now) > min(LAGGING_S, position.limits.time_s * RISK_FRACTION)
-        }
-        self.next_check_s = min((position.next_check_s(now) for position in positions.values()), default=inf)
+        suspects = []
+        lagging = {}
+        self.next_check_s = inf
+        for reader, position in positions.items():
+            limits = by_topic[reader.topic]
+            if previous := self._lagging.get(reader):
+                was_deleted = previous.offset < position.start or position.was_deleted
+                if was_deleted and limits.may_delete(previous.age_s(now)):
+                    suspects.append(reader)
+            age_s = position.age_s(now)
+            if age_s > min(LAGGING_S, limits.time_s * RISK_FRACTION):
+                lagging[reader] = position
+            self.next_check_s = min(self.next_check_s, limits.next_check_s(age_s))
+        self._lagging = lagging
         return suspects
 
     def forget(self, reader: GroupPartition) -> None:
         """Call this for a gap, which is reported as a loss instead."""
         self._lagging.pop(reader, None)
-
-
-def _was_overtaken(previous: Position, current: Position, now: float) -> bool:
-    """Records that no limit can have deleted were purged on request, as some clients do after reading them."""
-    may_have_expired = not current.limits.is_time_only or previous.age_s(now) > current.limits.time_s * RISK_FRACTION
-    return previous.offset < current.start and may_have_expired

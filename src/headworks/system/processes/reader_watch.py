@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from headworks.system.processes.remote_readers import ExternalReaders
 
 LOCAL_S, REMOTE_S = 5.0, 60.0  # between two checks
+PAUSE_S_MIN = 0.5  # after a check that took longer than its interval
 BROKER_TIMEOUT_S = 2.0
 NAMES_MAX = 5  # in one condition
 _RISKS = {
@@ -104,7 +105,7 @@ class ReaderWatch:
             await self._losses.add_totals(report.losses, self._registry.readers)
             await self._losses.report_suspected()
         if self._remote_risks:
-            return min(LOCAL_S, max(0.0, self._remote_at - time.monotonic()))
+            return min(LOCAL_S, max(PAUSE_S_MIN, self._remote_at - time.monotonic()))
         return LOCAL_S
 
     def _stage_groups(self) -> Iterator[tuple[tuple[str, str], tuple[str, ...]]]:
@@ -174,11 +175,12 @@ class ReaderWatch:
                 publish(client, readers, streams.nodes.here)
                 return RetentionReport()
 
+        started_at = time.monotonic()
         try:
             report = await asyncio.to_thread(check)
         finally:
             if streams.is_cluster:
-                self._remote_at = min(self._remote_at, time.monotonic() + external.next_check_s)
+                self._remote_at = min(self._remote_at, started_at + external.next_check_s)
         self._losses.suspect(report.skips, readers)
         await self._losses.add_gaps(report.gaps, readers)
         return report.risks

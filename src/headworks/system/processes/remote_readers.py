@@ -9,13 +9,13 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Mapping
-from functools import cache, partial
 
-from headworks.errors import Denied, NotFound
+from headworks.errors import Denied, NotFound, Refused
 from headworks.model.specs import TopicSpec
 from headworks.model.stages import stage_of_group
 from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.client.next_records import next_records
 from headworks.streams.client.topics import configs_of
 from headworks.streams.declared_readers import NODE_GROUP, DeclaredReaders, is_read_position
 from headworks.streams.retention_report import RISK_FRACTION, Gap, RetentionReport, Risk, Skip
@@ -71,52 +71,70 @@ class ExternalReaders:
         self, client: KafkaClient, readers: DeclaredReaders, topics: Mapping[str, TopicSpec], only_group: str = ""
     ) -> RetentionReport:
         """The records that groups have or may have missed, and the groups that have used half of a declared limit."""
+        now = time.time()  # before the offsets are read, so that a slow check does not count as lag
+        positions = self._read_positions(client, readers, only_group)
+        gaps: list[Gap] = []
+        risks: set[Risk] = set()
+        for reader, position in positions.items():
+            group, topic_id, topic, partition = reader
+            keep_s = topics[topic].retention_s if topic in topics else None
+            if position.offset < position.start and stage_of_group(group):
+                risks.add(Risk(group, topic, "passed"))
+            elif position.offset < position.start:
+                gaps.append(
+                    Gap(f"{group} {topic_id} {topic}-{partition}", group, topic, position.offset, position.start)
+                )
+                self._skips.forget(reader)
+            elif keep_s and position.age_s(now) > keep_s * RISK_FRACTION:
+                risks.add(Risk(group, topic, "time"))
+        skips = [] if only_group else self._suspected_skips(client, topics, positions, now)
+        return RetentionReport(gaps=gaps, skips=skips, risks=sorted(risks))
+
+    def _read_positions(
+        self, client: KafkaClient, readers: DeclaredReaders, only_group: str
+    ) -> dict[GroupPartition, Position]:
         offsets, ids = _positions(client, readers, only_group)
         partitions = sorted({partition for group_offsets in offsets.values() for partition in group_offsets})
         starts, ends = (client.offsets_and_damage(partitions, edge)[0] if partitions else {} for edge in (START, END))
-        gaps, risks, read_until = list[Gap](), set[Risk](), dict[tuple[str, TopicPartition, int], int]()
-        positions: dict[GroupPartition, Position] = {}
-        limits_of = cache(partial(_limits, client, topics))
-        for group, group_offsets in offsets.items():
-            for partition in group_offsets.keys() & starts.keys() & ends.keys():
-                topic, key = partition[0], (group, partition, group_offsets[partition])
-                offset = self._read_until.get(key, group_offsets[partition])
-                reader = GroupPartition(group, ids[topic], *partition)
-                unread_at = None
-                if offset < starts[partition] and stage_of_group(group):
-                    risks.add(Risk(group, topic, "passed"))
-                elif offset < starts[partition]:
-                    self._skips.forget(reader)
-                    gaps.append(
-                        Gap(f"{group} {ids[topic]} {topic}-{partition[1]}", group, topic, offset, starts[partition])
-                    )
-                elif offset < ends[partition]:
-                    keep_s = topics[topic].retention_s if topic in topics else None
-                    offset, unread_at = _first_unread(client, partition, offset)
-                    if keep_s and unread_at is not None and time.time() - unread_at > keep_s * RISK_FRACTION:
-                        risks.add(Risk(group, topic, "time"))
-                read_until[key] = offset
-                if not only_group and not stage_of_group(group):  # a stage reports its own losses
-                    positions[reader] = Position(limits_of(topic), starts[partition], offset, unread_at)
-        if only_group:
-            return RetentionReport(gaps=gaps, risks=sorted(risks))
-        self._read_until = read_until
-        skips = {Skip(reader.group, reader.topic) for reader in self._skips.check(positions, time.time())}
-        return RetentionReport(gaps=gaps, risks=sorted(risks), skips=sorted(skips))
+        read_until = {
+            (group, partition, committed): self._read_until.get((group, partition, committed), committed)
+            for group, group_offsets in offsets.items()
+            for partition, committed in group_offsets.items()
+            if partition in starts and partition in ends
+        }
+        behind = {
+            (partition, offset)
+            for (_, partition, _), offset in read_until.items()
+            if starts[partition] <= offset < ends[partition]
+        }
+        unread = next_records(client, behind)
+        positions = {}
+        for (group, partition, committed), offset in read_until.items():
+            if record := unread.get((partition, offset)):
+                read_until[group, partition, committed] = record.offset
+                position = Position(starts[partition], record.offset, record.timestamp_ms)
+            else:
+                position = Position(starts[partition], offset, was_deleted=(partition, offset) in behind)
+            positions[GroupPartition(group, ids[partition[0]], *partition)] = position
+        if not only_group:
+            self._read_until = read_until
+        return positions
+
+    def _suspected_skips(
+        self,
+        client: KafkaClient,
+        topics: Mapping[str, TopicSpec],
+        positions: Mapping[GroupPartition, Position],
+        now: float,
+    ) -> list[Skip]:
+        """A stage reports its own losses."""
+        programs = {reader: position for reader, position in positions.items() if not stage_of_group(reader.group)}
+        limits = {topic: _limits(client, topics, topic) for topic in {reader.topic for reader in programs}}
+        return sorted({Skip(reader.group, reader.topic) for reader in self._skips.check(programs, limits, now)})
 
 
 def _limits(client: KafkaClient, topics: Mapping[str, TopicSpec], topic: str) -> Limits:
     try:
-        return Limits.of(client.topic_configs(topic))
-    except (Denied, NotFound):  # a user that may read a topic need not have access to its settings
+        return Limits.of(client.topic_configs(topic, with_defaults=True))
+    except (Denied, NotFound, Refused):  # a user that may read a topic need not have access to its settings
         return Limits.of(configs_of(topics[topic], embedded=False) if topic in topics else {})
-
-
-def _first_unread(client: KafkaClient, partition: TopicPartition, offset: int) -> tuple[int, float | None]:
-    """The offset and timestamp of the next record; without one, the offset up to which there is none."""
-    for batch in client.fetch({partition: offset}):
-        for record in batch.records:
-            if record.offset >= offset:
-                return record.offset, record.timestamp_ms / 1000
-        offset = max(offset, batch.following)
-    return offset, None

@@ -76,7 +76,7 @@ class ReaderLosses:
         if gap.group == REDRIVE_GROUP:
             text = f"{records} deleted by the size limit for dead letters before a redrive"
         else:
-            text = f"{records} deleted from {gap.topic} before the consumer group {gap.group} had read {pronoun}"
+            text = f"{records} deleted from {gap.topic} before the consumer group {gap.group} had committed {pronoun}"
         if not is_exact:
             text += "; it may have skipped more"
         incident = StageIncident(key, text, self._clock.now().wall, "unit" if unit else "topic", count)
