@@ -78,7 +78,7 @@ class ReaderLosses:
         else:
             text = f"{records} deleted from {gap.topic} before the consumer group {gap.group} had committed {pronoun}"
         if not is_exact:
-            text += "; it may have skipped more"
+            text += "; it may have skipped more or fewer"
         incident = StageIncident(key, text, self._clock.now().wall, "unit" if unit else "topic", count)
         await self._incidents.add(subject, incident)
 
