@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 import uuid
-from unittest.mock import Mock
 
 import pytest
 
@@ -141,6 +140,13 @@ def test_a_deletion_during_a_check_hides_no_other_loss(client, monkeypatch):
 
 def test_one_fetch_serves_all_topics(client, monkeypatch):
     *_, backlog = (Backlog(client) for _ in range(5))
-    monkeypatch.setattr(client, "fetch", fetch := Mock(wraps=client.fetch))
+    fetch = client.fetch
+    partition_counts = []
+
+    def counting_fetch(positions):
+        partition_counts.append(len(positions))
+        return fetch(positions)
+
+    monkeypatch.setattr(client, "fetch", counting_fetch)
     assert backlog.inspect() == RetentionReport()
-    assert fetch.call_count == 1
+    assert partition_counts == [5]
