@@ -88,5 +88,6 @@ def test_usage_is_charted_against_the_limits(nodes: dict[str, Site], tab: Tab) -
     check_layout(tab, "usage")
     memory.get_by_role("img").hover()
     expect(memory).to_contain_text(" MB at ")
+    tab.page.locator("#more").click()  # at the width of a phone, the button is in this menu
     tab.page.get_by_role("button", name="Use dark colours").click()
     wait_for(lambda: pixels(DARK_LINE) > 100, "the line in the dark theme")
