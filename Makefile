@@ -40,7 +40,7 @@ coverage: export COVERAGE_RCFILE := scripts/coverage.ini
 coverage: environment  ## measure the branch coverage of TESTS (default: the unit tests and stories)
 	@$(python) -m pip install --quiet --disable-pip-version-check --constraint constraints.txt 'coverage>=7.10'
 	@rm -rf build/coverage
-	@$(python) -m coverage run -m pytest -q -m 'not nightly and not alone' $(or $(TESTS),tests/unit tests/stories); status=$$?; \
+	@$(python) -m coverage run -m pytest -q -m 'not slow and not alone' $(or $(TESTS),tests/unit tests/stories); status=$$?; \
 	$(python) -m coverage combine --quiet && \
 	$(python) -m coverage html $(if $(ONLY),--include='$(ONLY)') && \
 	$(python) -m coverage report $(if $(ONLY),--include='$(ONLY)') && exit $$status

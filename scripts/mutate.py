@@ -62,7 +62,7 @@ def create_workspace(sources: Sequence[Path], tests: Sequence[str]) -> None:
         "only_mutate": "\n".join(map(str, sources)),
         "also_copy": "\n".join(name for name in COPIED if name != "src"),
         "pytest_add_cli_args_test_selection": "\n".join(tests),
-        "pytest_add_cli_args": "\n".join(["-p", "pytest_timeout", "--assert=plain", "-m", "not nightly"]),
+        "pytest_add_cli_args": "\n".join(["-p", "pytest_timeout", "--assert=plain", "-m", "not slow"]),
         "use_git_change_detection": "false",
         "timeout_constant": "5",  # a timeout counts as caught, so a busy machine must not cause one
         "timeout_multiplier": "5",

@@ -39,5 +39,5 @@ def _gate_tests(path: Path) -> list[str]:
     return [
         function.name
         for function in functions
-        if function.name.startswith("test_") and "pytest.mark.nightly" not in map(ast.unparse, function.decorator_list)
+        if function.name.startswith("test_") and "pytest.mark.slow" not in map(ast.unparse, function.decorator_list)
     ]

@@ -262,7 +262,7 @@ def rerun_failures(result: Result, options: argparse.Namespace) -> None:
     if result.problems or not all(node_ids) or not 0 < len(node_ids) <= RERUNS_MAX:
         return
     files = sorted({node_id.partition("::")[0] for node_id in node_ids})
-    rerun = run_pytest("rerun", [*files, "-m", "not nightly"], options)
+    rerun = run_pytest("rerun", [*files, "-m", "not slow"], options)
     result.flaky = [failure for failure in result.failures if failure.node_id in rerun.passed]
     result.failures = [failure for failure in result.failures if failure not in result.flaky]
     result.failures += [failure for failure in rerun.failures if failure.node_id not in node_ids]
@@ -291,7 +291,7 @@ def parts(pool: Pool, options: argparse.Namespace) -> dict[str, list[str]]:
         return {pool.name: []}
     processes = min(pool.processes, NIGHTLY_PROCESSES_MAX) if options.nightly else pool.processes
     workers = ["-n", str(processes if processes > 1 else 0)]
-    markers = [] if options.nightly else ["not nightly"]
+    markers = [] if options.nightly else ["not slow"]
     if not pool.is_end_to_end:
         return {pool.name: ["-m", " and ".join(markers), *workers, "--dist=worksteal"]}
     by_file = ["--dist=loadscope", "--no-loadscope-reorder"]

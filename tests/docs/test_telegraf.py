@@ -16,7 +16,7 @@ from support.waiting import wait_for
 PAGE = Path(__file__).parents[2] / "docs/devices/telegraf.md"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("telegraf") is None, reason="needs telegraf in PATH")
 def test_telegraf_metrics_reach_the_table_and_its_configuration_is_reloaded() -> None:
     texts = {block.language: block.text for block in reversed(list(blocks(PAGE)))}  # the first of each

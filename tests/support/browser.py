@@ -58,7 +58,7 @@ class Look(NamedTuple):
 
 USUAL = Look(1400, "light")
 ALL_LOOKS = [Look(width, theme) for width in WIDTHS for theme in THEMES]
-LOOKS = [pytest.param(one, marks=() if one == USUAL else pytest.mark.nightly) for one in ALL_LOOKS]
+LOOKS = [pytest.param(one, marks=() if one == USUAL else pytest.mark.slow) for one in ALL_LOOKS]
 
 
 class Tab:

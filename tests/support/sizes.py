@@ -24,11 +24,11 @@ def seeds(count: int, part: int = 0, parts: int = 1) -> range:
     return range(FIRST_SEED + part, FIRST_SEED + count, parts)
 
 
-def nightly_except(cases: Iterable[object], *gate: object) -> list[object]:
+def slow_except(cases: Iterable[object], *gate: object) -> list[object]:
     """The parameters of a matrix. Only those in `gate` also run without --nightly."""
     cases = list(cases)
     assert all(case in cases for case in gate), "the gate names an unknown case"
-    return [case if case in gate else pytest.param(case, marks=pytest.mark.nightly) for case in cases]
+    return [case if case in gate else pytest.param(case, marks=pytest.mark.slow) for case in cases]
 
 
 SIMULATIONS = size("SIMULATION_SEEDS", 500)

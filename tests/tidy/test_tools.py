@@ -25,7 +25,6 @@ def must_pass(done: subprocess.CompletedProcess[str]) -> None:
         pytest.fail("\n".join([*lines[:LINES_MAX], *lines[LINES_MAX:][-1:]]), pytrace=False)
 
 
-@pytest.mark.long
 @pytest.mark.timeout(3000)  # minutes of CPU time on a small machine without a cache
 def test_mypy_passes() -> None:
     must_pass(run("mypy"))

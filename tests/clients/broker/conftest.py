@@ -21,7 +21,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Any test of Apache Kafka may be the first one in its process, which has to wait for the server."""
     for item in items:
         if item.path.name in OTHERS_CLIENTS and "[apache" in item.name:
-            item.add_marker(pytest.mark.nightly)
+            item.add_marker(pytest.mark.slow)
         names = {"kafka", "programs"} & {*getattr(item, "fixturenames", ())}
         if (names or "[apache" in item.name) and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(FIRST_S))

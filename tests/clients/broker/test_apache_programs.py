@@ -59,7 +59,7 @@ def test_the_topic_console_and_group_tools_work(programs: Programs) -> None:
     assert len(re.findall(r"^readers +console +\d +0", moved, re.MULTILINE)) == 2
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_config_and_offset_tools_work(programs: Programs) -> None:
     programs.run(f"{TOOLS}.TopicCommand", "--create", "--topic", "settings")
     this = ("--entity-type", "topics", "--entity-name", "settings")
@@ -69,7 +69,7 @@ def test_the_config_and_offset_tools_work(programs: Programs) -> None:
     assert '"partition":"settings-0"' in programs.run(f"{TOOLS}.LogDirsCommand", "--describe")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_hanging_transaction_is_found_and_ended(programs: Programs) -> None:
     """Afterwards, read_committed consumers continue and the producer can begin a new transaction."""
     from confluent_kafka import Producer
@@ -97,7 +97,7 @@ def test_a_hanging_transaction_is_found_and_ended(programs: Programs) -> None:
     producer.commit_transaction(TIMEOUT_S)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_performance_tools_work(programs: Programs) -> None:
     records = ("--topic", "perf", "--num-records", "50000", "--record-size", "100", "--throughput", "-1")
     to = ("--producer-props", f"bootstrap.servers={programs.address}")

@@ -13,7 +13,7 @@ from support.stages import values
 from support.waiting import TIMEOUT_S, wait_for
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_stages_are_reordered_removed_and_inserted(kafka, tmp_path, monkeypatch):
     patience_s, read_s = assemble.REQUEST_TIMEOUT_S, delivery.READ_S
     with closing(Line(f"kafka://{kafka}", tmp_path, monkeypatch)) as line:

@@ -31,7 +31,7 @@ from support.kafka_cluster import PASSWORD, USER, KafkaCluster, kafka_cluster
 from support.ports import free_port
 from support.waiting import TIMEOUT_S, wait_for
 
-pytestmark = [pytest.mark.timeout(2 * FIRST_S), pytest.mark.long, pytest.mark.nightly]
+pytestmark = [pytest.mark.timeout(2 * FIRST_S), pytest.mark.slow]
 NEW_TOPICS, TAIL_S = 10, 5.0
 ACLS = """
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer

@@ -10,8 +10,7 @@ from support.broker_talk import batch, create, produce
 from support.foreign_clients import BUILD_S, FETCH_S, RUN_S, fetch_flink
 
 
-@pytest.mark.nightly  # the gate covers Kafka's Java client, which Flink uses
-@pytest.mark.long
+@pytest.mark.slow  # the gate covers Kafka's Java client, which Flink uses
 @pytest.mark.timeout(FETCH_S + BUILD_S + RUN_S)
 def test_flink_writes_each_record_once(broker: Running, wire: Wire) -> None:
     """The job fails halfway and restarts, and then lists the open transactions of its output topic."""

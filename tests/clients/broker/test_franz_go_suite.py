@@ -21,8 +21,7 @@ SOURCES = "TestOptValuesCoversEveryOption"  # inspects the client's source and u
 NEW_PROTOCOL = "Test848RegexBrokerResolves"  # needs a broker that resolves patterns itself (KIP-848)
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(FETCH_S + BUILD_S + RUN_S)
 def test_the_franz_go_suite_passes(broker: Running) -> None:
     """The most revealing tests: chains of groups and transactions that pass records on during rebalances."""

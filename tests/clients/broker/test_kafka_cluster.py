@@ -18,7 +18,7 @@ from support.kafka_cluster import NODES, PASSWORD, USER, KafkaCluster, kafka_clu
 from support.ports import free_port
 from support.waiting import TIMEOUT_S, wait_for
 
-pytestmark = [pytest.mark.timeout(2 * FIRST_S), pytest.mark.long]
+pytestmark = pytest.mark.timeout(2 * FIRST_S)
 CONFIGS = "kafka.admin.ConfigCommand"
 WRITER = """
 from headworks import unit
@@ -55,7 +55,7 @@ def sasl(cluster: KafkaCluster, mechanism: str, password: str) -> str:
     return f"engines:\n  streams:\n    servers: '{cluster.sasl}'\n    tls: {cluster.folder}/ca.pem\n    sasl: {user}\n"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_platform_connects_with_a_certificate_or_a_password(cluster: KafkaCluster, here: Site) -> None:
     """The system process, `hw topic` and a unit follow each configuration change. The password appears only in its
     file, in the private redaction history and in the units.
@@ -89,7 +89,7 @@ def test_a_platform_connects_with_a_certificate_or_a_password(cluster: KafkaClus
     assert "${secret:kafka}" in here.hw("config", "--json").out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_rotated_password_is_used_and_outdated_services_are_reported(cluster: KafkaCluster, here: Site) -> None:
     def change(user: str, password: str) -> None:
         given = ("--alter", "--add-config", f"SCRAM-SHA-512=[password={password}]")
@@ -112,7 +112,7 @@ def test_a_rotated_password_is_used_and_outdated_services_are_reported(cluster: 
     assert refused.code and "other users can read" in refused.err and "chmod 600" in refused.err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_topics_get_replicas_settings_and_the_declared_retention(cluster: KafkaCluster, here: Site) -> None:
     settings = "{max.message.bytes: 2000000, min.insync.replicas: 2}"
     topics = f"topics:\n  safe: {{partitions: 2, settings: {settings}}}\n  brief: {{replicas: 1, retention: 10s}}\n"
@@ -136,7 +136,7 @@ def test_topics_get_replicas_settings_and_the_declared_retention(cluster: KafkaC
     wait_for(lambda: "max.message.bytes" not in about("safe")["settings"], "the default of a setting")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_status_counts_the_dead_letters_of_declared_topics(cluster: KafkaCluster, here: Site) -> None:
     (here.folder / "cook.py").write_text(
         "from headworks.unit import topics\ntopics.write('meals', 'soup')\ntopics.each('meals', lambda _: 1 / 0)\n"
@@ -150,7 +150,7 @@ def test_status_counts_the_dead_letters_of_declared_topics(cluster: KafkaCluster
     assert "could not be processed" not in here.hw("status").out, "topics of others are not its business"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_single_replica_is_a_warning_and_can_be_repaired(cluster: KafkaCluster, here: Site, tmp_path: Path) -> None:
     cluster.run("org.apache.kafka.tools.TopicCommand", "--create", "--topic", "lonely", "--replication-factor", "1")
     here.up(f"{plain(cluster)}topics: {{lonely: {{}}}}\n")
@@ -172,7 +172,7 @@ def test_a_single_replica_is_a_warning_and_can_be_repaired(cluster: KafkaCluster
     assert "nothing to do" in here.hw("topic", "replicas", "lonely").good().err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_refused_topic_creation_is_retried(cluster: KafkaCluster, here: Site) -> None:
     """Creation fails while a broker is down, and while a quota is exhausted."""
     cluster.kill(NODES[-1])

@@ -22,7 +22,7 @@ OTHERWISE = (
 PASSING_MIN = 30
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(FETCH_S + RUN_S)
 def test_the_kafka_python_suite_passes(broker: Running) -> None:
     tests = fetch_kafka_pythons_tests()

@@ -53,8 +53,7 @@ def installation(folder: Path) -> str:
     return str(folder)
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(FETCH_S + BUILD_S + RUN_S)
 def test_the_librdkafka_suite_passes(broker: Running, tmp_path: Path) -> None:
     tests = fetch_librdkafkas_tests(() if ALL else OF_EACH_RUN.split(","))

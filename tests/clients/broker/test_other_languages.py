@@ -24,7 +24,7 @@ from support.waiting import TIMEOUT_S
     "fetch",
     [
         fetch_kafkajs,
-        *(pytest.param(fetch, marks=pytest.mark.nightly) for fetch in (fetch_platformatic, fetch_franz_go)),
+        *(pytest.param(fetch, marks=pytest.mark.slow) for fetch in (fetch_platformatic, fetch_franz_go)),
     ],
 )
 def test_clients_in_other_languages_work(broker: Running, fetch: object) -> None:

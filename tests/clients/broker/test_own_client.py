@@ -104,7 +104,6 @@ def test_records_round_trip_and_are_partitioned_as_by_other_clients(
     assert seen == {original.key: own[original.key][0] for original in sent[:20]}
 
 
-@pytest.mark.long
 def test_a_producer_discovers_new_partitions(cluster: KafkaClient, name: str) -> None:
     topics.create(cluster, name, 1, {})
     writer = cluster.producer()

@@ -13,7 +13,6 @@ BAD = {"large": Record(b"k", bytes(2_000_000)), "keyless": Record(None, b"1")}
 
 
 @pytest.mark.parametrize(("bad", "before", "after"), [("large", 50, 500), ("keyless", 0, 50_000)])
-@pytest.mark.long
 def test_a_rejected_record_reports_the_root_cause(address: str, name: str, bad: str, before: int, after: int) -> None:
     good = [Record(b"%d" % number, b"1") for number in range(before + after)]
     with connect(f"kafka://{address}") as client:

@@ -56,8 +56,8 @@ def _start(place: str, worker: str, run: int, *arguments: str) -> subprocess.Pop
     [
         ("headworks", "headworks"),
         ("headworks", "confluent-kafka"),
-        pytest.param("headworks", "java", marks=pytest.mark.nightly),
-        pytest.param("apache", "headworks", marks=pytest.mark.nightly),
+        pytest.param("headworks", "java", marks=pytest.mark.slow),
+        pytest.param("apache", "headworks", marks=pytest.mark.slow),
     ],
     indirect=["address"],
 )

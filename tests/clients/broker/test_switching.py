@@ -28,8 +28,7 @@ def up(place: Site, streams: str) -> None:
     place.hw("up", str(place.folder), "--wait").good()
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 def test_the_recorder_moves_to_apache_kafka_and_back(recorder: Site, kafka: str) -> None:
     def goes_on() -> None:
         seen = len(readings(recorder.home, "host"))

@@ -42,7 +42,6 @@ from support.ports import free_port, own_folder
 from support.stages import consume, running_stage, values
 from support.waiting import TIMEOUT_S, wait_for
 
-pytestmark = pytest.mark.long
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule"
 FILES_MAX = 400
 PASSWORDS = {"central": "open-sesame-4711", "plant": "pä=ss,word", "slow": "snail"}
@@ -411,7 +410,7 @@ def test_permissions_passwords_and_certificates_change_without_a_restart(secured
     wait_for(lambda: AdminClient(settings).list_topics(timeout=5), "the old password")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(FIRST_S)
 def test_java_reads_over_tls(secured: Secured) -> None:
     """The client of Kafka Connect, MirrorMaker and most programs in central clusters."""

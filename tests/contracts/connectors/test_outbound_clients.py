@@ -168,7 +168,7 @@ def test_jars_are_downloaded_through_the_proxy(home: Path, proxy: HttpProxy, mon
     assert programs.has_jars(home)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_micromamba_uses_the_proxy_and_the_cas(home: Path, proxy: HttpProxy, monkeypatch: pytest.MonkeyPatch) -> None:
     directory = channel("restic")
 

@@ -38,7 +38,7 @@ def frequent_bookmarks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(
-    params=[pytest.param(kind, marks=pytest.mark.nightly if kind in NIGHTLY else ()) for kind in (*FOLDERS, *SERVERS)]
+    params=[pytest.param(kind, marks=pytest.mark.slow if kind in NIGHTLY else ()) for kind in (*FOLDERS, *SERVERS)]
 )
 def engines(request: pytest.FixtureRequest) -> Iterator[Engines]:
     if request.param in FOLDERS:

@@ -297,7 +297,7 @@ async def test_password_authentication_works(certificates: Path) -> None:
             await Etcd.open(lambda: f"etcd://127.0.0.1:{member.port}/plant?tls=true")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_server_only_member_certificates_are_refused_with_a_hint(certificates: Path, tmp_path: Path) -> None:
     """A member's gateway connects to the member as a client, with the member's certificate."""

@@ -37,7 +37,7 @@ async def test_the_checker_detects_every_faulty_engine(mutant: type[Mutant]) -> 
     assert violations, f"{mutant.__name__} got through"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("engines", ["remote", "pgbouncer", "etcd", "zookeeper"], indirect=True)
 @pytest.mark.parametrize("mutant", MUTANTS)
 @asynchronous

@@ -32,7 +32,7 @@ from support.recipes import QUICK
 from support.waiting import wait_for
 
 SLOW_S = 300
-pytestmark = [pytest.mark.long, pytest.mark.timeout(6 * SLOW_S)]
+pytestmark = pytest.mark.timeout(6 * SLOW_S)
 SENSOR = """
 import itertools, sys, time
 from headworks.unit import topics
@@ -179,7 +179,7 @@ def set_up(first: Site, workload: Workload) -> None:
     first.hw("topic", "migrate", "kafka", timeout_s=SLOW_S).good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("in_turn", [pytest.param("", id="short"), "abc"])
 def test_records_and_singletons_survive_lost_servers(in_turn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{Path(program('etcd')).parent}")

@@ -37,7 +37,7 @@ def test_exclusive_units_never_overlap_and_scheduled_times_run_once() -> None:
         check(trouble, [trouble.series])
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_exclusive_service_that_exits_on_a_full_disk_fails_over() -> None:
     def pids(node: Site) -> dict[str, int]:
         return {name: unit["pid"] for name, unit in node.units().items() if name in WRITERS and unit["pid"]}
@@ -56,7 +56,7 @@ def test_an_exclusive_service_that_exits_on_a_full_disk_fails_over() -> None:
         assert not list(exclusive.overlaps(lives, ended)) and not any(exclusive.repeated(lives, unit) for unit in TASKS)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(3600 + 20 * ROUNDS)
 @pytest.mark.parametrize("store", ["first", "postgresql"])
 def test_no_run_is_duplicated_under_all_faults_and_restored_backups(store: str) -> None:

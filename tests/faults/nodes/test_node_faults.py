@@ -60,7 +60,7 @@ def places(nodes: list[Site]) -> dict[str, int]:
     return counts
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_each_instance_runs_once_after_any_faults() -> None:
     rng = random.Random(FIRST_SEED)
     with machines("first", "edge", "north") as nodes:

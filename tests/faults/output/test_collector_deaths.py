@@ -27,7 +27,7 @@ from support.boot import PYTHON
 from support.processes import started
 from support.waiting import TIMEOUT_S, wait_for
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 
 # After SIGUSR2, counts lines from the call given in the file `death`, and prints "rests" if it survives.
 # At SIGHUP it loses a mark.
@@ -133,7 +133,7 @@ def turns() -> Iterator[int]:
         yield turn
 
 
-@pytest.mark.parametrize("streams", ["121", *(pytest.param(more, marks=pytest.mark.nightly) for more in ("1", "2112"))])
+@pytest.mark.parametrize("streams", ["121", *(pytest.param(more, marks=pytest.mark.slow) for more in ("1", "2112"))])
 def test_a_collector_crash_during_a_poll_keeps_line_order(run: Run, streams: str) -> None:
     places = set()
     for lines in turns():

@@ -110,7 +110,7 @@ def check_order(numbers: list[int], count: int) -> None:
     assert max(shifts, default=0) <= 3
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "line"),
     [
@@ -147,7 +147,7 @@ for n in range(20_000_000 // size):
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(("buffer", "line"), [(4096, 6000), (8192, 80)])
 def test_stderr_keeps_its_order_between_buffers(node: Node, buffer: int, line: int) -> None:
     """Each stderr line states how much stdout preceded it. The end of a page-aligned write has to be guessed, and a
@@ -184,7 +184,7 @@ def test_reopening_stdout_loses_no_output(node: Node, merge: bool) -> None:
     assert "".join(texts(node, "main/forms#1")) == "0a1b2c3d4e5f6g"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_file_size_limit_does_not_apply_to_output(node: Node) -> None:
     """`limits: {fsize: …}` is about files that a program writes itself."""
     start(node)
@@ -211,7 +211,7 @@ def test_killing_the_collector_neither_loses_nor_duplicates_a_byte(node: Node) -
     check_numbers(lines(node, "main/web#1"), 40_000)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_killing_the_collector_keeps_the_order_of_pending_output(node: Node) -> None:
     """Includes output written while no collector runs, and kills of its successors."""
     start(node)
@@ -246,7 +246,7 @@ until (-e $ARGV[0]) { $n++; print { $n % 9 == 5 ? STDERR : STDOUT } "$n\n"; sele
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_many_programs_that_seldom_use_standard_error_keep_their_order_through_a_kill(node: Node) -> None:
     """So many that they take turns, while the standby is woken again and again with marks that are not used yet."""
     start(node)
@@ -275,7 +275,7 @@ for $streams ("11111111111", "21") {
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_standby_discards_marks_consumed_since_its_last_poll(node: Node) -> None:
     start(node)
     runs, pid = [f"main/talk.{number}#1" for number in range(1, 51)], collector(node)
@@ -301,7 +301,7 @@ def standby(node: Node) -> int:
     return int(wait_for(lambda: Path(f"/proc/{pid}/task/{pid}/children").read_text(), "its standby"))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_killed_standby_is_replaced_and_both_end_with_the_platform(node: Node) -> None:
     start(node)
     first, lost = collector(node), standby(node)
@@ -332,7 +332,7 @@ def test_output_written_while_boot_is_down_is_kept(node: Node) -> None:
     assert collector(node) != first
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("stopped_first", [False, True])
 @pytest.mark.parametrize("streams", ["1121", "2212", "111221211"])
 def test_without_boot_the_last_lines_of_a_program_keep_their_order(
@@ -355,7 +355,7 @@ def test_without_boot_the_last_lines_of_a_program_keep_their_order(
     assert texts(node, "main/last#1") == [str(number) for number in range(len(streams))]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_new_boot_keeps_the_order_of_pending_output(node: Node) -> None:
     """The new collector replaces the collector of the killed boot."""
     start(node)
@@ -415,7 +415,7 @@ def start_with_small_pipes(node: Node) -> None:
         assert fcntl.fcntl(fifo, fcntl.F_GETPIPE_SZ) == 2 * os.sysconf("SC_PAGE_SIZE")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.alone  # the limit is per user, so it affects all tests
 @pytest.mark.skipif(os.getuid() != 0, reason="only root may fill the limit of pipes in a moment")
 @pytest.mark.parametrize("then", ["still many", "fewer"])
@@ -432,7 +432,7 @@ def test_small_pipes_keep_the_order_too(node: Node, then: str) -> None:
     check_order(numbers, 5000)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_runs_beyond_the_open_file_limit_keep_their_output(node: Node) -> None:
     """Includes reopened streams, and kills of a further collector and then of boot."""
     go = Path(node.home, "go")
@@ -462,7 +462,7 @@ def test_runs_beyond_the_open_file_limit_keep_their_output(node: Node) -> None:
         assert (before, after) == (["1", "2", "3"], [f"{OPEN_FILES - 1}", "4", "4"])
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_collector_that_was_killed_often_still_gets_new_output(node: Node) -> None:
     start(node)
     for _ in range(4):
@@ -493,7 +493,7 @@ def test_an_ended_run_leaves_neither_descriptors_nor_files(node: Node) -> None:
     )
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_collector_exits_if_boot_died_before_it_started(tmp_path: Path) -> None:
     for suffix in (".out", ".err"):
         os.mkfifo(tmp_path / f"1{suffix}")

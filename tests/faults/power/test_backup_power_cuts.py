@@ -11,8 +11,6 @@ from support.cli import HW
 from support.power_cuts import COMMAND_S, Machine, machine
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.long
-
 
 def start_backup(box: Machine, repository: Path, new_snapshots: int) -> None:
     """Return once a backup has written this many snapshots. restic runs at the lowest priority, so it may be slow."""
@@ -27,7 +25,7 @@ def start_backup(box: Machine, repository: Path, new_snapshots: int) -> None:
     wait_for(has_snapshots, "a part of the backup", timeout_s=COMMAND_S)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_backups_continue_after_power_cuts_and_lose_nothing() -> None:
     with machine() as box:

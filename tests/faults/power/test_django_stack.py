@@ -109,8 +109,7 @@ class Bank:
         self.box.run(program("pg_amcheck"), "--install-missing", "--heapallindexed", database_url(self.db_port)).good()
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 def test_the_stack_survives_deployments_a_power_cut_and_a_restore():
     with machine() as box:
         bank = Bank(box)

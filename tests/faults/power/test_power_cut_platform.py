@@ -70,7 +70,7 @@ def test_a_power_cut_is_reported_unless_the_platform_was_down(box: Machine) -> N
     assert "platform start 3 after" not in box.hw("events").good().out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_console_tokens_are_durable(box: Machine) -> None:
     box.up()
     for name in ("revoked", "valid"):
@@ -80,7 +80,7 @@ def test_console_tokens_are_durable(box: Machine) -> None:
     assert "valid" in tokens and "revoked" not in tokens
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_schema_export_and_import_are_durable(box: Machine) -> None:
     box.up()
     (box.folder / "s.json").write_text('{"type": "integer"}')
@@ -118,7 +118,7 @@ def test_backup_keep_and_restore_are_durable(box: Machine) -> None:
     box.until("sleeper", "ready")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_archives_and_bundles_are_durable(box: Machine) -> None:
     box.up()
     name = box.hw("archive", "--json").good().json["done"]
@@ -135,7 +135,7 @@ def test_archives_and_bundles_are_durable(box: Machine) -> None:
     assert box.run("tar", "tzf", box.disk / "bundle.tar.gz").good().out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_plugins_are_durable(box: Machine) -> None:
     (box.home / Layout.RUNTIME).mkdir(parents=True)
     wheel = plugin_wheel(box.folder, "gauge", "1.0", "def level(record): yield record")
@@ -145,7 +145,7 @@ def test_plugins_are_durable(box: Machine) -> None:
     assert box.hw("plugin", "ls", "--json").json["plugins"] == []
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_node_identity_is_durable(box: Machine) -> None:
     box.up()
     address = f"127.0.0.1:{free_port()}"
@@ -153,7 +153,7 @@ def test_the_node_identity_is_durable(box: Machine) -> None:
     wait_for(lambda: address in box.hw("node", "ls").out, "the node")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_install_service_is_durable(box: Machine) -> None:
     """The command sees an /etc on the machine's disk, and no systemd."""
     units = box.disk / "etc/systemd/system"
@@ -170,7 +170,7 @@ def test_install_service_is_durable(box: Machine) -> None:
     assert sorted(map(str, contents(box.disk / "etc"))) == ["group", "passwd"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_upgrade_survives_a_power_cut_and_the_loss_of_its_python(box: Machine, tmp_path: Path) -> None:
     platform_versions.present(tmp_path / "source")
     wheel = platform_versions.build(tmp_path / "source", "9.0", tmp_path)

@@ -46,7 +46,7 @@ def test_deploy_and_rollback_are_durable() -> None:
         assert_runs_after_a_cut(box, 1)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_git_remote_and_push_are_durable() -> None:
     with machine() as box:
         box.up()

@@ -18,7 +18,6 @@ from support.power_cuts import Machine, machine
 from support.shipped_recipes import declare
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.long
 WARNING = "recent uploads may be lost"
 
 
@@ -45,7 +44,7 @@ def reboot(box: Machine, *, journal: bool = False) -> None:
     box.hw("up", "--wait").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("journal", [False, True])
 def test_acknowledged_s3_changes_survive_a_power_cut(journal: bool) -> None:
     with machine() as box, s3(box) as client:
@@ -63,7 +62,7 @@ def test_acknowledged_s3_changes_survive_a_power_cut(journal: bool) -> None:
         assert WARNING not in box.hw("logs", "server").out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_without_syncs_only_an_unclean_stop_is_an_incident() -> None:
     with machine() as box, s3(box, fsync=False) as client:
         client.put_object(Bucket="files", Key="kept", Body=b"1")

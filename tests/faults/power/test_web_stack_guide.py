@@ -147,9 +147,8 @@ def test_the_guide_shows_the_whole_example_in_30_lines_and_6_commands():
     assert len(STEPS["start"]) <= 6
 
 
-@pytest.mark.long
 @pytest.mark.timeout(1200)
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_stack_serves_its_data_through_deployments_a_power_cut_and_a_restore():
     with machine() as box:
         user = GuideUser(box)

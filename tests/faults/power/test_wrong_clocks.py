@@ -78,7 +78,7 @@ def test_a_schedule_survives_a_stale_boot_and_an_excursion(box: Machine) -> None
     assert len(times) == len(set(times)) == 2
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_step_expires_no_files_but_passing_time_does(box: Machine) -> None:
     box.up("volumes: {scratch: {expire: 1d}}\ntasks: {list: {command: [ls, '${volume:scratch}']}}")
     box.hw("run", "list").good()
@@ -125,7 +125,7 @@ def test_records_expire_at_their_true_age(box: Machine) -> None:
     assert "unresponsive" not in (box.home / "runtime/system/log").read_text(), "a pause is not a hang"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_edge_node_with_a_wrong_clock_delivers_and_is_reported(box: Machine) -> None:
     def deliver(count: int) -> None:
         box.hw("topic", "produce", "buffer", str(count)).good()

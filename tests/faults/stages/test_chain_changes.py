@@ -116,7 +116,7 @@ def test_stages_are_inserted_reordered_renamed_bypassed_and_removed(here: Site) 
     assert all(len(item["via"]) == len(set(item["via"])) for item in values(bootstrap, "archive"))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_chain_is_changed_again_while_a_new_stage_cannot_start(here: Site) -> None:
     here.up(chain("b"))
     bootstrap = here.hw("status", "--json").json["bootstrap"]
@@ -134,7 +134,7 @@ def test_a_chain_is_changed_again_while_a_new_stage_cannot_start(here: Site) -> 
     assert [row["n"] for row in values(bootstrap, "archive")] == [1, 2]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_renamed_stage_writes_no_duplicates(here: Site) -> None:
     here.up(PLAIN)
     bootstrap = here.hw("status", "--json").json["bootstrap"]

@@ -35,8 +35,8 @@ def line(broker: Running, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
 CHANGES = ["→a", "→ab", "a→", "ab→", "ab→a", "ab→b", "a→b", "ab→ba", "abc→cba", "abcd→dbca", "abc→ca", "ab→cba"]
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("backwards", [pytest.param(False, marks=pytest.mark.nightly), True])
+@pytest.mark.slow
+@pytest.mark.parametrize("backwards", [pytest.param(False, marks=pytest.mark.slow), True])
 @pytest.mark.parametrize("change", CHANGES)
 def test_each_record_passes_the_old_chain_or_the_new_one(change: str, backwards: bool, line: Line) -> None:
     old, new = change.split("→")
@@ -55,7 +55,7 @@ def test_each_record_passes_the_old_chain_or_the_new_one(change: str, backwards:
         assert set(way) >= set(old) & set(new) and len(way) == len(set(way)), ways
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(size("STAGE_CHANGES", 1)))
 def test_random_chain_changes_survive_kills_and_uneven_targets(seed: int, line: Line) -> None:
     chance = random.Random(seed)
@@ -78,7 +78,7 @@ def test_random_chain_changes_survive_kills_and_uneven_targets(seed: int, line: 
         assert not everything(read).faults(range(line.written))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("story", ["[b] [ba] end b [a]", "[ab] [ba] b end a [a] []", "[ab] [ba] a b [ab] a [ba] a end"])
 def test_a_chain_is_changed_again_during_a_change(story: str, line: Line) -> None:
     """Brackets denote a new order; any other item is the stage that takes a step."""
@@ -112,7 +112,7 @@ def test_each_branch_gets_each_record_once(wirings: tuple[str, ...], line: Line)
     assert sorted(row["n"] for row in values(line.address, line.topic("c"))) == list(range(line.written))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(("order", "name", "source"), [("ba", "a", "b"), ("", "end", "raw")])
 def test_a_manually_set_offset_in_the_new_source_is_honored(order: str, name: str, source: str, line: Line) -> None:
     line.apply("ab")
@@ -125,7 +125,7 @@ def test_a_manually_set_offset_in_the_new_source_is_honored(order: str, name: st
     assert sorted(row["n"] for row in values(line.address, line.topic("end"))) == [0, 0, 1, 1]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_partition_that_its_instance_has_never_read_is_not_left_behind(line: Line) -> None:
     line.more = {"instances": 2}
     line.apply("a")
@@ -154,7 +154,7 @@ def test_a_change_that_an_older_version_has_begun_is_finished(line: Line) -> Non
     line.arrived()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_offsets_of_a_waiting_stage_are_positions_which_do_not_expire(line: Line) -> None:
     line.apply("ab")
     fill(line)
@@ -165,7 +165,7 @@ def test_the_offsets_of_a_waiting_stage_are_positions_which_do_not_expire(line: 
     assert {text.split()[0] for group, text in commits if is_position(group, text)} == {"stage", "leaving", "paused"}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_no_stage_switches_unless_all_do(line: Line) -> None:
     """The connection breaks at the new offsets of one stage, and then at those of the next."""
     line.apply("ab")
@@ -191,7 +191,7 @@ def test_no_stage_switches_unless_all_do(line: Line) -> None:
     assert line.arrived()[-1] == "ba"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_chain_change_completes_under_continuous_writes(line: Line) -> None:
     line.ends += (f"sqlite:{line.folder}/end.db?table=end",)
     line.apply("a")
@@ -203,7 +203,7 @@ def test_a_chain_change_completes_under_continuous_writes(line: Line) -> None:
     assert {item["n"] for item in values(line.address, line.topic("end"))} == {-1, *range(line.written)}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_moved_stage_with_start_newest_skips_no_records(line: Line) -> None:
     line.more = {"start": "newest"}
     line.apply("a")
@@ -216,7 +216,7 @@ def test_a_moved_stage_with_start_newest_skips_no_records(line: Line) -> None:
     assert line.arrived() == ["bac"] * line.written
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_stage_scales_down_while_an_instance_is_paused(line: Line) -> None:
     line.apply("")
     fill(line)
@@ -229,7 +229,7 @@ def test_a_stage_scales_down_while_an_instance_is_paused(line: Line) -> None:
     line.arrived()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_standalone_stage_can_switch_its_source_and_back(line: Line) -> None:
     """A stage that reads another cluster is an example."""
     for source in ("raw", "a", "raw"):
@@ -239,7 +239,7 @@ def test_a_standalone_stage_can_switch_its_source_and_back(line: Line) -> None:
     line.arrived()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_stage_waits_until_its_reader_has_left(line: Line) -> None:
     line.apply("")
     fill(line)
@@ -262,7 +262,7 @@ def test_a_stage_that_was_removed_stops(line: Line) -> None:
     line.arrived()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [(), ("end",), ("end", "a")])
 def test_an_incomplete_chain_change_can_be_reverted(steps: tuple[str, ...], line: Line) -> None:
     for order in ("", "a"):
@@ -275,7 +275,7 @@ def test_an_incomplete_chain_change_can_be_reverted(steps: tuple[str, ...], line
     line.arrived()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("orders", [("ba", "a", "b"), ("a", "b", "cba", "cb")])
 def test_a_removed_stage_can_be_reinserted_elsewhere(orders: tuple[str, ...], line: Line) -> None:
     for order in orders:
@@ -286,7 +286,7 @@ def test_a_removed_stage_can_be_reinserted_elsewhere(orders: tuple[str, ...], li
     line.arrived()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_stage_can_be_renamed_and_renamed_back(line: Line) -> None:
     line.apply("a")
     for name in ("scrub", "a"):
@@ -298,7 +298,7 @@ def test_a_stage_can_be_renamed_and_renamed_back(line: Line) -> None:
     line.arrived()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_stage_can_be_inserted_after_a_retargeted_stage(line: Line) -> None:
     line.apply("b")
     fill(line)
@@ -309,7 +309,7 @@ def test_a_stage_can_be_inserted_after_a_retargeted_stage(line: Line) -> None:
     assert set(line.arrived()) == {"b", "bc"}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_stage_that_is_added_beside_another_does_not_replace_it(line: Line) -> None:
     for order in ("", "a"):
         line.apply(order)
@@ -323,7 +323,7 @@ def test_a_stage_that_is_added_beside_another_does_not_replace_it(line: Line) ->
     assert delivered == [(1, "a"), (2, "a"), (2, "more")]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_change_before_a_window_counts_each_record_once(line: Line) -> None:
     line.more = {"sql": "select count(*) as n from records", "window_s": 1000.0, "late_s": 1000.0}
     line.apply("")

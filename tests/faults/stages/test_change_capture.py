@@ -413,8 +413,7 @@ update pgbench_accounts set aid = -aid where aid = :other + 1;
 """
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 def test_pgbench_is_replicated_through_kills_and_restarts(server: Server, bootstrap: str, tmp_path: Path) -> None:
     url, generator = server.url("bench"), random.Random(0)
     subprocess.run([program("pgbench"), "-iq", url], check=True, capture_output=True)

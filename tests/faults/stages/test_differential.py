@@ -131,8 +131,7 @@ def assert_equal(actual: list[Row], expected: list[Row], target: str) -> None:
         pytest.fail(f"{target}: {len(missing)} missing, {len(surplus)} surplus rows\n{missing[:1]}\n{surplus[:1]}")
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("seed", seeds(size("DIFFERENTIAL_SEEDS", 1)))
 def test_a_chain_equals_duckdb(server: Server, seed: int) -> None:
@@ -204,7 +203,6 @@ def back_up_and_restore(here: Site) -> None:
     here.hw("up", str(here.folder), "-d").good()
 
 
-@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("seed", seeds(size("DIFFERENTIAL_SEEDS", 1)))
 def test_state_and_lookups_equal_the_window_functions_and_joins_of_duckdb(server: Server, seed: int) -> None:
@@ -289,8 +287,7 @@ def kill_recompute(here: Site, url: str, table: str, until_ms: int) -> None:
     wait_for(lambda: "the recompute of energy is unfinished" in here.hw("status").out, "the condition")
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("seed", seeds(size("DIFFERENTIAL_SEEDS", 1)))
 def test_a_changing_pipeline_equals_the_final_queries_in_duckdb(server: Server, seed: int) -> None:

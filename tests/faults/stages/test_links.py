@@ -69,7 +69,7 @@ def write_hour(address: str, clock: FakeClock, hour: int) -> None:
         wait_for(lambda: client.producer().append("raw", records), "a broker whose clock has followed")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(FIRST_S)
 @pytest.mark.parametrize("forgets", [False, True])
 def test_a_link_recovers_from_a_72_hour_outage(forgets: bool, tmp_path: Path) -> None:
@@ -125,7 +125,7 @@ def test_a_link_recovers_from_a_72_hour_outage(forgets: bool, tmp_path: Path) ->
     assert [item.faults(range(74 * HOUR_S)) for item in seen.values()] == [{}, {}], stages[0].log()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(3 * HOUR_S)
 def test_links_survive_kills_of_stages_broker_system_and_nodes() -> None:
     if why_not():
@@ -135,7 +135,7 @@ def test_links_survive_kills_of_stages_broker_system_and_nodes() -> None:
     assert result.hit.total() > 0.9 * result.kills.total() and result.aborted.total()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(HOUR_S)
 def test_links_in_both_directions_tolerate_lost_requests(broker: Running, tmp_path: Path) -> None:
     """Each round kills both stages, and a connection ends at the first or second request of one kind after that."""
@@ -198,8 +198,7 @@ def test_the_embedded_broker_keeps_a_stage_position_for_weeks_of_downtime(
         assert values(broker.address, "copy") == [{"n": 1}]
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_window_cuts_the_bytes_on_the_wire_and_survives_a_kill(broker: Running, tmp_path: Path) -> None:
     """Ten sensors, each with a reading a second; the window sends their means of each minute."""
     query = "select key, avg(celsius) as celsius, max(celsius) as highest, count(*) as n from records group by key"

@@ -321,7 +321,7 @@ def test_a_queue_in_the_broker_counts_as_saturation(
 
 
 @pytest.mark.parametrize(
-    ("options", "warns"), [pytest.param("", False, marks=pytest.mark.nightly), ("&broker_queue=100", True)]
+    ("options", "warns"), [pytest.param("", False, marks=pytest.mark.slow), ("&broker_queue=100", True)]
 )
 def test_a_burst_is_counted_and_warns_at_a_declared_limit(hub: Mosquitto, start: Start, options, warns) -> None:
     delivery = start(f"{hub.url}/#?version=3.1.1{options}")

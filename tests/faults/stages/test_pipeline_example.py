@@ -180,8 +180,7 @@ def kill(here: Site, *names: str) -> None:
     )
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 def test_both_targets_match_the_topic_after_faults() -> None:
     with service_site() as here, background_loop() as (loop, stack):
         shutil.copy(EXAMPLE / "devices.py", here.folder)

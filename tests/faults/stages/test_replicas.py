@@ -127,7 +127,7 @@ def shop(server: Server, broker: Any, monkeypatch: pytest.MonkeyPatch, tmp_path:
         yield shop
 
 
-@pytest.mark.parametrize("has_topic", [pytest.param(False, marks=pytest.mark.nightly), True])
+@pytest.mark.parametrize("has_topic", [pytest.param(False, marks=pytest.mark.slow), True])
 def test_a_schema_is_replicated_through_migrations(shop: Shop, has_topic: bool) -> None:
     file = shop.databases["sqlite"]
     if has_topic:
@@ -215,7 +215,7 @@ def test_a_change_that_cannot_be_followed_keeps_the_rows(shop: Shop, migration: 
     [
         "direct",
         "before a topic",
-        *(pytest.param(place, marks=pytest.mark.nightly) for place in ("after a topic", "after a query", "one table")),
+        *(pytest.param(place, marks=pytest.mark.slow) for place in ("after a topic", "after a query", "one table")),
     ],
 )
 def test_a_filter_whose_column_is_renamed_keeps_the_rows(shop: Shop, place: str) -> None:

@@ -113,7 +113,6 @@ def feed(broker: Running, topic: str, numbers: range) -> list[int]:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.long
 def test_records_arrive_exactly_once_across_kills(kind: str, arena: Arena, tmp_path: Path) -> None:
     source, chance = f"raw-{kind}", random.Random(kind)
     target, read = arena.target(kind, f"good-{kind}", tmp_path)

@@ -26,7 +26,7 @@ from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record, header_text
 from support.broker_server import Running, running
 from support.ports import own_folder
-from support.sizes import nightly_except
+from support.sizes import slow_except
 from support.stage_line import Line
 from support.stages import consume
 from support.waiting import wait_for
@@ -121,7 +121,7 @@ def test_records_behind_an_open_transaction_are_awaited(pipeline: Pipeline) -> N
     assert pipeline.sums() == [(0, 0, 1), (0, 1, 1), (60, 0, 1)]
 
 
-@pytest.mark.parametrize("seed", nightly_except(range(8), 0, 1, 2))
+@pytest.mark.parametrize("seed", slow_except(range(8), 0, 1, 2))
 def test_pauses_restarts_and_partition_counts_change_no_result(pipeline: Pipeline, seed: int) -> None:
     rng, clock, expected = random.Random(seed), 10, Counter[tuple[int, int]]()
     with connect(pipeline.address) as client:

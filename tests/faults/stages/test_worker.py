@@ -110,7 +110,7 @@ def test_a_killed_stage_cannot_keep_running_in_the_worker(pair: Site) -> None:
     assert worker(pair, "hook") == live
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_stages_outlive_their_worker_and_separate_if_it_keeps_crashing(pair: Site) -> None:
     def fallbacks() -> list[dict]:
         conditions = pair.hw("status", "--json").json.get("conditions", ())
@@ -135,7 +135,7 @@ def test_stages_outlive_their_worker_and_separate_if_it_keeps_crashing(pair: Sit
     assert worker(pair, "left") == worker(pair, "right")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_stuck_stage_is_stopped_with_the_worker(pair: Site) -> None:
     endless = "with recursive c(i) as (select 1 union all select i from c) select count(*) from c"
     with closing(sqlite3.connect(pair.folder / "slow.db")) as database:
@@ -155,7 +155,7 @@ def test_a_stuck_stage_is_stopped_with_the_worker(pair: Site) -> None:
     assert "stuck did not stop" in logs(pair, "stuck")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_stage_that_blocks_the_interpreter_restarts_the_worker(pair: Site) -> None:
     port, schema = free_port(), {"type": "object", "properties": {"name": {"type": "string", "pattern": "^(a+)+$"}}}
     (pair.folder / "schema.json").write_text(json.dumps(schema))
@@ -169,7 +169,7 @@ def test_a_stage_that_blocks_the_interpreter_restarts_the_worker(pair: Site) -> 
     assert_copied_once(pair, "left", "right")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_parquet_needs_none_of_the_cloud_libraries(pair: Site) -> None:
     pair.write(PAIR + '  archive: {from: raw, to: "parquet:archive/?every=1s"}\n')
     pair.hw("apply").good()
@@ -179,7 +179,7 @@ def test_parquet_needs_none_of_the_cloud_libraries(pair: Site) -> None:
     assert "libparquet" in libraries and "_s3fs" not in libraries
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_only_stages_with_the_same_process_settings_share_a_worker() -> None:
     port = free_port()
     separate = {"asked": "own_process: true", "program": "command: [cat]", "limited": "limits: {nofile: 500}"}
@@ -214,7 +214,7 @@ def test_a_stage_that_fails_to_start_does_not_affect_the_others(pair: Site) -> N
     assert "cannot use the query" in logs(pair, "broken") and worker(pair, "left") == first
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_further_stage_takes_less_than_a_megabyte(pair: Site) -> None:
     def private_bytes() -> int:
         workers = {worker(pair, name) for name in pair.units()}

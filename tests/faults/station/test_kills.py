@@ -33,7 +33,7 @@ while True:
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_sigkill_loses_and_duplicates_nothing(tmp_path: Path) -> None:
     chance = random.Random(7)
     log_file = tmp_path / "told"

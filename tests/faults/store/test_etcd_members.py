@@ -64,14 +64,14 @@ async def test_histories_stay_consistent_while_members_crash(three: Cluster) -> 
         assert await busy_while_killed(three, turn) == []
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("liar", LIARS)
 @asynchronous
 async def test_faulty_engines_are_detected_while_members_crash(three: Cluster, liar: type[Mutant]) -> None:
     assert await busy_while_killed(three, LIARS.index(liar), liar), f"{liar.__name__} got through"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_write_to_a_hung_member_is_indeterminate_and_the_next_fails_over(three: Cluster) -> None:
     async with opened(three.address("plant")) as store:
@@ -85,7 +85,7 @@ async def test_a_write_to_a_hung_member_is_indeterminate_and_the_next_fails_over
         assert (await store.get("/b")).value == b"3"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_member_without_quorum_decides_no_comparison(three: Cluster) -> None:
     """etcd serves a transaction without operations from the member's local state, which may be stale."""

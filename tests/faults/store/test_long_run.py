@@ -19,7 +19,7 @@ LIES = {  # and where the report shows them
 }
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("liar", LIES)
 @asynchronous
 async def test_a_consistency_violation_is_counted(liar: type[mutants.Mutant]) -> None:

@@ -38,7 +38,6 @@ DAILY = (ReadsStale, DropsBatches)
 KILLS = size("STORE_KILLS", 2)
 
 
-@pytest.mark.long
 @asynchronous
 async def test_histories_stay_consistent_while_the_server_is_killed(postgresql_engines: PostgresqlEngines) -> None:
     """Two nodes, whose server dies by `kill -9` or ends all their connections, again and again."""
@@ -165,7 +164,7 @@ def absent_standby(engines: PostgresqlEngines) -> Iterator[None]:
         engines.execute("SELECT pg_reload_conf()")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("setting", ["synchronous_commit=off", "synchronous_commit=local", "client_min_messages=error"])
 @asynchronous
 async def test_a_commit_that_a_failover_may_undo_is_indeterminate(
@@ -183,7 +182,7 @@ async def test_a_commit_that_a_failover_may_undo_is_indeterminate(
         assert (await store.get("/a")).value == b"1"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_requests_for_leases_do_not_pile_up_behind_an_absent_standby(
     postgresql_engines: PostgresqlEngines,
@@ -207,7 +206,7 @@ async def test_requests_for_leases_do_not_pile_up_behind_an_absent_standby(
         lease.release()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_failover_that_loses_nothing_changes_nothing() -> None:
     """New connections do not try the old primary first, because a dead host would delay each of them."""
@@ -237,9 +236,9 @@ async def test_a_failover_that_loses_nothing_changes_nothing() -> None:
             await store.close()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    "old_is", ["gone", *(pytest.param(mode, marks=pytest.mark.nightly) for mode in ("standby", "read-only"))]
+    "old_is", ["gone", *(pytest.param(mode, marks=pytest.mark.slow) for mode in ("standby", "read-only"))]
 )
 @asynchronous
 async def test_failover_works_behind_pgbouncer(old_is: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -269,7 +268,7 @@ async def test_failover_works_behind_pgbouncer(old_is: str, monkeypatch: pytest.
         await store.close()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_an_address_without_a_primary_is_refused() -> None:
     with postgresql() as primary, postgresql(primary=primary) as standby:
@@ -278,7 +277,7 @@ async def test_an_address_without_a_primary_is_refused() -> None:
                 await Postgresql.open(partial(str, f"postgresql://{USER}@{hosts}/postgres"))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_commit_that_the_server_abandons_is_indeterminate() -> None:
     """The fsync of the commit fails, but the server recovers the commit from its WAL after a restart."""
@@ -304,7 +303,7 @@ async def test_a_commit_that_the_server_abandons_is_indeterminate() -> None:
         await store.close()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.alone
 @asynchronous
 async def test_a_frozen_server_blocks_no_node(
@@ -339,7 +338,7 @@ async def test_a_frozen_server_blocks_no_node(
         lease.release()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_node_has_few_connections(postgresql_engines: PostgresqlEngines) -> None:
     engines = postgresql_engines
@@ -355,7 +354,7 @@ async def test_a_node_has_few_connections(postgresql_engines: PostgresqlEngines)
         outcomes[-1].release()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_the_holder_of_the_store_lock_is_identified(postgresql_engines: PostgresqlEngines) -> None:
     engines = postgresql_engines
@@ -369,7 +368,7 @@ async def test_the_holder_of_the_store_lock_is_identified(postgresql_engines: Po
         await store.put("/a", b"")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_old_history_is_compacted(postgresql_engines: PostgresqlEngines) -> None:
     async with postgresql_engines.open(history_s=0.2, history_revs=10) as store:
@@ -386,7 +385,7 @@ async def test_old_history_is_compacted(postgresql_engines: PostgresqlEngines) -
         assert left == [(revs[-1] - 9,)]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_leases_need_no_common_clock(postgresql_engines: PostgresqlEngines) -> None:
     """One node's clock is an hour ahead and runs faster. Both nodes expire leases."""
@@ -401,7 +400,7 @@ async def test_leases_need_no_common_clock(postgresql_engines: PostgresqlEngines
         assert check(History(), await history(fast)) == []
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_holders_get_time_to_reconnect_after_an_outage(postgresql_engines: PostgresqlEngines) -> None:
     """The first node to reach a new primary must not expire the leases of those that still wait for the old one."""
@@ -433,7 +432,7 @@ async def test_holders_get_time_to_reconnect_after_an_outage(postgresql_engines:
         reconnected.release()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_last_moment_heartbeat_renews_its_lease(postgresql_engines: PostgresqlEngines) -> None:
     """A node has decided to expire the lease, but its request arrives after the next heartbeat."""
@@ -459,7 +458,7 @@ SEQUENCE = {
 }
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(("changes", "is_right"), [(SLOW, True), (SLOW | SEQUENCE, False)], ids=["lock", "sequence"])
 @asynchronous
 async def test_revisions_are_in_the_order_of_commits(
@@ -493,13 +492,10 @@ async def test_revisions_are_in_the_order_of_commits(
     assert [fault[:2] for fault in faults] == ([] if is_right else ["C6"])
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "mutant",
-    [
-        pytest.param(mutant, marks=() if mutant in DAILY else pytest.mark.nightly, id=mutant.__name__)
-        for mutant in MUTANTS
-    ],
+    [pytest.param(mutant, marks=() if mutant in DAILY else pytest.mark.slow, id=mutant.__name__) for mutant in MUTANTS],
 )
 @asynchronous
 async def test_faulty_engines_are_detected(postgresql_engines: PostgresqlEngines, mutant: type[Mutant]) -> None:

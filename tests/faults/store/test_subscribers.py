@@ -45,7 +45,7 @@ async def read(store: Store, since: str, numbers: range) -> str:
     raise AssertionError("the watch has ended")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", LOSSES if os.environ.get("STORE_NOTIFIED") == "all" else ["etcd"])
 @pytest.mark.timeout(900)
 def test_each_subscriber_gets_each_change_once_and_in_order(engine: str) -> None:

@@ -59,7 +59,7 @@ def engines(server: Ensemble) -> ZookeeperEngines:
 # The readable tree.
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_zookeepers_own_client_shows_the_entries(server: Ensemble) -> None:
     """For entries written by real nodes, see tests/system/nodes/test_store_servers.py."""
@@ -102,7 +102,7 @@ async def test_the_znode_tree_mirrors_the_store(engines: ZookeeperEngines) -> No
         assert tree(engines) == {}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_the_store_survives_manual_changes_to_the_tree(engines: ZookeeperEngines) -> None:
     async with engines.open() as store:
@@ -136,7 +136,7 @@ async def test_a_login_protects_the_znodes_that_it_writes(server: Ensemble) -> N
                 await Zookeeper.open(partial(str, url), options)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_login_added_too_late_is_reported(server: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
     """ZooKeeper gives a znode its permissions when it is created."""
@@ -148,7 +148,7 @@ async def test_a_login_added_too_late_is_reported(server: Ensemble, caplog: pyte
         assert ("was created without authentication" in caplog.text) == (not first)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/plant", ""])
 @asynchronous
 async def test_a_path_prepared_by_an_administrator_is_usable(engines: ZookeeperEngines, path: str) -> None:
@@ -171,7 +171,7 @@ async def test_a_path_prepared_by_an_administrator_is_usable(engines: ZookeeperE
             client.set_acls(engines.root, OPEN_ACL_UNSAFE)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_only_the_ca_in_the_address_is_trusted(
     server: Ensemble, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -190,7 +190,7 @@ async def test_only_the_ca_in_the_address_is_trusted(
         await Zookeeper.open(lambda: url.replace(ours, f"{tmp_path}/absent.pem"))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_an_unresponsive_server_is_reported() -> None:
     with pytest.raises(Unavailable, match=r"no response from ZooKeeper within 0.2 s .*127\.0\.0\.1:1 and"):
@@ -222,7 +222,7 @@ async def test_a_write_is_applied_once_when_its_response_is_lost(engines: Zookee
         assert told(await history(store)) == [(rev - 1, [("/a", b"0")]), (rev, [("/a", b"1")])]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_blind_retry_after_a_lost_response_would_write_twice(
     engines: ZookeeperEngines, monkeypatch: pytest.MonkeyPatch
@@ -240,7 +240,7 @@ async def test_a_blind_retry_after_a_lost_response_would_write_twice(
         assert [value for _, value in told(await history(store))] == [[("/a", b"0")], [("/a", b"1")], [("/a", b"1")]]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
 @asynchronous
 async def test_a_client_that_gives_up_is_replaced(engines: ZookeeperEngines, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -257,7 +257,7 @@ async def test_a_client_that_gives_up_is_replaced(engines: ZookeeperEngines, mon
         assert len(await history(store)) == 2
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("commits_per_read", [log.COMMITS_PER_READ, 16])
 @asynchronous
 async def test_a_high_latency_node_is_not_starved(
@@ -284,7 +284,7 @@ async def test_a_high_latency_node_is_not_starved(
         assert await others > 0
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_node_that_was_too_slow_for_its_turn_takes_another(
     engines: ZookeeperEngines, monkeypatch: pytest.MonkeyPatch
@@ -327,7 +327,7 @@ def stored(engines: ZookeeperEngines, folder: str) -> list[str]:
         return sorted(client.get_children(f"{engines.root}/{DIRECTORY}/{folder}"))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.usefixtures("tidy")
 @asynchronous
 async def test_compaction_removes_history_and_keeps_the_state(engines: ZookeeperEngines) -> None:
@@ -355,7 +355,7 @@ async def log_is_short(engines: ZookeeperEngines) -> bool:
     return len(stored(engines, "log")) < 10 and len(checkpoints) == 1
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.usefixtures("tidy")
 @asynchronous
 async def test_a_node_reloads_everything_after_a_long_disconnection(engines: ZookeeperEngines) -> None:
@@ -376,7 +376,7 @@ async def test_a_node_reloads_everything_after_a_long_disconnection(engines: Zoo
 # An older state.
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_restored_snapshot_starts_a_new_history(
     engines: ZookeeperEngines, monkeypatch: pytest.MonkeyPatch
@@ -462,8 +462,7 @@ async def is_caught(ensemble: Ensemble, mutant: type[Mutant]) -> bool:
             await store.close()
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @asynchronous
 async def test_histories_stay_consistent_while_members_crash(ensemble: Ensemble) -> None:
     """Faulty engines are detected too: a sample by default, and all in the nightly run."""
@@ -481,7 +480,7 @@ async def test_histories_stay_consistent_while_members_crash(ensemble: Ensemble)
     assert [mutant.__name__ for mutant, is_it in zip(LIARS, caught, strict=True) if not is_it] == []
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @asynchronous
 async def test_a_store_closes_while_its_housekeeper_loses_the_connection(
     ensemble: Ensemble, monkeypatch: pytest.MonkeyPatch

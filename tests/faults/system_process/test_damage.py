@@ -56,7 +56,6 @@ def here(stopped: Path) -> Iterator[Site]:
         yield test_site
 
 
-@pytest.mark.long
 def test_the_platform_survives_a_corrupt_byte_in_each_journal(here: Site) -> None:
     hit = set()
     for path in (here.home / "runtime").rglob(f"{'[0-9]' * 20}.log"):
@@ -114,7 +113,7 @@ def test_a_lost_top_level_configuration_is_reported_and_units_start(here: Site) 
     assert here.hw("status", "--json").json["platform"] == "test"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["value", "key", "number"])
 def test_corruption_that_leaves_valid_json_is_detected(here: Site, part: str) -> None:
     """The value is valid JSON before and after. Without a second copy only a changed value is lost."""
@@ -149,7 +148,7 @@ def test_a_corrupt_history_entry_is_reported_and_harmless(here: Site) -> None:
     wait_for(lambda: len(troubles(here, "store")) == 1, "the store to forget its history")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_unreadable_store_is_reported_with_recovery_steps(here: Site) -> None:
     file = here.home / "runtime/data/store.sqlite"
     data = file.read_bytes()

@@ -18,7 +18,7 @@ import pytest
 from headworks.model.specs import Ready, Restart, UnitSpec
 from support.platform import Platform, running, service
 from support.processes import alive, with_environment
-from support.sizes import nightly_except
+from support.sizes import slow_except
 from support.streams import read_all
 from support.waiting import wait_for
 
@@ -45,9 +45,8 @@ def _all_once(platform: Platform, diary: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "point", nightly_except(["before_commit", "after_commit", "after_spawn", "after_stop"], "after_spawn")
+    "point", slow_except(["before_commit", "after_commit", "after_spawn", "after_stop"], "after_spawn")
 )
-@pytest.mark.long
 def test_the_system_process_recovers_from_a_crash_at_each_start_and_stop_step(point: str) -> None:
     with running() as platform:
         diary = platform.home / "diary"
@@ -74,7 +73,7 @@ def test_the_system_process_recovers_from_a_crash_at_each_start_and_stop_step(po
         _all_once(platform, diary)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_units_keep_running_through_repeated_system_process_crashes() -> None:
     chance = random.Random(7)
     with running() as platform:

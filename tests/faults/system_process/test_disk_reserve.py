@@ -17,7 +17,7 @@ from headworks.host.boot_process import boot_argv
 from headworks.streams.log.segment import size_of
 from support.cli import Site, site
 from support.disks import filling, mounted, mounted_ext4
-from support.sizes import nightly_except
+from support.sizes import slow_except
 from support.waiting import wait_for
 
 CONFIGURATION = """
@@ -33,7 +33,7 @@ tasks:
 """
 
 
-@pytest.fixture(params=nightly_except(["tmpfs", "ext4"], "ext4"))
+@pytest.fixture(params=slow_except(["tmpfs", "ext4"], "ext4"))
 def here(request: pytest.FixtureRequest) -> Iterator[Site]:
     with (
         site() as here,

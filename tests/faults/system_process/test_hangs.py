@@ -21,7 +21,7 @@ from support.freezing import freeze, frozen_pids, let_work_finish, pass_time_unt
 from support.ports import free_port
 from support.power_cuts import Machine, machine
 from support.receivers import HttpServer, http_server
-from support.sizes import nightly_except
+from support.sizes import slow_except
 from support.waiting import TIMEOUT_S, wait_for
 
 PLATFORM = """
@@ -87,7 +87,7 @@ def plant(running: Plant) -> Plant:
     return running
 
 
-@pytest.mark.parametrize("name", nightly_except(PROCESSES, "worker", "nginx"))
+@pytest.mark.parametrize("name", slow_except(PROCESSES, "worker", "nginx"))
 def test_a_frozen_process_is_reported_and_replaced(plant: Plant, name: str) -> None:
     box, (pattern, subject) = plant.box, PROCESSES[name]
     pids = plant.pids(pattern)
@@ -105,7 +105,7 @@ def test_a_frozen_process_is_reported_and_replaced(plant: Plant, name: str) -> N
     wait_for(lambda: path in box.hw("logs", "web").out, "the output of the request")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_suspended_program_of_the_user_is_only_reported(plant: Plant) -> None:
     (pid,) = plant.pids("^sleep 86400000")
     freeze(plant.box, pid)
@@ -156,7 +156,7 @@ def test_the_heartbeat_stops_before_a_frozen_worker_is_replaced(plant: Plant) ->
     plant.await_(lambda: len(pings) > count + 2, "further heartbeats")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_heartbeat_stops_while_a_rule_is_blocked(plant: Plant) -> None:
     box, pings = plant.box, plant.receiver.pings
     file = box.folder / "platform.yaml"

@@ -8,8 +8,7 @@ from support.platform import running
 from support.request_deaths import POINTS, ask_while_it_dies
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_request_executes_once_wherever_the_system_process_crashes() -> None:
     with running() as platform:
         result = ask_while_it_dies(platform, POINTS)

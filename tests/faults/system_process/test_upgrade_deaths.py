@@ -31,7 +31,7 @@ from support.boot import next_boot_dies_at
 from support.platform import Platform, running
 from support.ports import own_folder
 from support.processes import with_environment
-from support.sizes import FIRST_SEED, nightly_except, size
+from support.sizes import FIRST_SEED, size, slow_except
 from support.waiting import TIMEOUT_S, wait_for
 
 DEATHS = [f"{point}:{number}" for number in (1, 2) for point in ("before_commit", "after_commit")]
@@ -152,8 +152,7 @@ def shop() -> Iterator[Shop]:
         yield shop
 
 
-@pytest.mark.parametrize("way", nightly_except(WAYS, "bad"))
-@pytest.mark.long
+@pytest.mark.parametrize("way", slow_except(WAYS, "bad"))
 def test_an_upgrade_survives_a_system_process_crash_at_each_commit(shop: Shop, way: str) -> None:
     """Each process takes at most one step: of every four, two crash at their first commit and two at their second."""
     shop.prepare(way)
@@ -169,7 +168,7 @@ def test_an_upgrade_survives_a_system_process_crash_at_each_commit(shop: Shop, w
         assert shop.platform.instance("shop/api.1")["run"] == untouched["run"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_an_upgrade_survives_a_boot_and_system_crash_after_each_commit(shop: Shop, way: str) -> None:
     """On a busy machine several commits pass between two kills, so it may take more than one upgrade."""
@@ -218,7 +217,7 @@ def _steps(way: str) -> list[tuple[str, str, int]]:
     return steps
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_an_upgrade_survives_a_boot_crash_at_each_step_of_each_wave(shop: Shop, way: str) -> None:
     steps = _steps(way)

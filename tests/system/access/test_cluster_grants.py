@@ -48,7 +48,7 @@ def test_a_server_that_missed_a_revocation_is_reported_and_catches_up() -> None:
         wait_for(lambda: not (second.root / "authorized_keys").read_text(), "the removal of the key")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_restore_suspends_grants() -> None:
     with site() as original, site() as restored:
         original.up()

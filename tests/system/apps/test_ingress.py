@@ -28,8 +28,6 @@ from support.secret_commands import set_secret
 from support.waiting import TIMEOUT_S, wait_for
 from support.web_app import COMMAND, PROGRAM, fetch
 
-pytestmark = pytest.mark.long
-
 
 @pytest.fixture
 def here(monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
@@ -80,7 +78,7 @@ def test_ingress_handles_hosts_paths_headers_buffering_and_request_logs(here: Si
     here.hw("status").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_stateful_service_never_runs_twice_and_loses_no_request(here: Site) -> None:
     here.up(SLEEPER)
     port, numbers, stop = free_port(), count(), threading.Event()
@@ -181,7 +179,7 @@ def test_a_certificate_follows_its_ca_and_is_renewed_on_demand(here: Site) -> No
         assert (staging.count(ISSUED), production.count(ISSUED)) == (2, 1)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_rate_limit_outlasts_a_restart_and_a_revocation_is_noticed(here: Site) -> None:
     """Pebble 2.4 has neither rate limits nor renewal information."""
     here.up()

@@ -11,7 +11,7 @@ import pytest
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
 from support.cli import Done, Site, site
 from support.machines import machines
-from support.sizes import nightly_except
+from support.sizes import slow_except
 from support.waiting import wait_for
 
 APP = """
@@ -35,7 +35,7 @@ services:
 """
 
 
-@pytest.fixture(scope="module", params=nightly_except(["single", "cluster"], "single"))
+@pytest.fixture(scope="module", params=slow_except(["single", "cluster"], "single"))
 def nodes(request: pytest.FixtureRequest) -> Iterator[list[Site]]:
     if request.param == "cluster":
         with machines("first", "edge") as cluster:

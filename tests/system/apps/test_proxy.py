@@ -27,10 +27,8 @@ from support.cli import SLEEPER, Done, Site, site
 from support.conda import channel
 from support.debian_programs import unpacked
 from support.ports import free_port
-from support.sizes import nightly_except
+from support.sizes import slow_except
 from support.waiting import wait_for
-
-pytestmark = pytest.mark.long
 
 WSGI = """
 def application(environ, respond):
@@ -117,7 +115,7 @@ def load(port: int, *bodies: str) -> Iterator[None]:
     assert set(results) == {f"200 {body}" for body in bodies}, results
 
 
-@pytest.mark.parametrize("server", nightly_except(SERVICES, "gunicorn"))
+@pytest.mark.parametrize("server", slow_except(SERVICES, "gunicorn"))
 def test_good_and_broken_releases_and_a_rollback_lose_no_request(here: Site, server: str) -> None:
     here.up(SLEEPER)
     port = free_port()
@@ -135,7 +133,7 @@ def test_good_and_broken_releases_and_a_rollback_lose_no_request(here: Site, ser
     assert addresses == {"main": [], "shop": [f"http://127.0.0.1:{port}"]}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_restart_drains_across_a_killed_system_process(here: Site) -> None:
     port = free_port()
     write_programs(here.folder, "v1")
@@ -162,7 +160,7 @@ def test_a_restart_drains_across_a_killed_system_process(here: Site) -> None:
         assert failed.code and "exited with status 7" in failed.out + failed.err, failed
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_apply_changes_settings_and_instances_without_losing_a_request(here: Site) -> None:
     port = free_port()
     write_programs(here.folder, "v1")
@@ -180,7 +178,7 @@ def test_apply_changes_settings_and_instances_without_losing_a_request(here: Sit
     wait_for(lambda: not (here.home / Layout.PROXY_FOLDER / "edge/pid").exists(), "nginx to stop")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_proxy_failure_fails_the_deployment_and_shows_in_the_status(here: Site) -> None:
     here.up(SLEEPER)
     port, occupied = free_port(), free_port()
@@ -195,7 +193,7 @@ def test_a_proxy_failure_fails_the_deployment_and_shows_in_the_status(here: Site
         assert here.hw("status").code == 3
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_nginx_that_cannot_start_fails_the_deployment(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     (wrapper := here.root / "nginx").write_text(f'#!/bin/sh\nexec {unpacked("nginx")}/usr/sbin/nginx -g "typo;" "$@"')
     wrapper.chmod(0o755)
@@ -205,7 +203,7 @@ def test_an_nginx_that_cannot_start_fails_the_deployment(here: Site, monkeypatch
     assert failed.code == 6 and 'unknown directive "typo"' in failed.out + failed.err, failed
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_missing_nginx_is_downloaded_before_anything_changes(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     (too_old := here.root / "nginx").write_text("#!/bin/sh\necho nginx/1.18.0 >&2")  # hides the machine's nginx
     too_old.chmod(0o755)
@@ -222,7 +220,7 @@ def test_a_missing_nginx_is_downloaded_before_anything_changes(here: Site, monke
     assert get(port) == "v1"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_renewed_certificate_is_loaded_and_a_corrupt_one_is_reported(here: Site) -> None:
     port, pem = free_port(), here.home / "secrets/shop.test.pem"
     pem.parent.mkdir(parents=True, mode=0o700)
@@ -269,7 +267,7 @@ def test_late_and_large_request_bodies_keep_the_connection_open(here: Site) -> N
         assert connection.getresponse().status == 413
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_proxy_of_0_2_0_loses_no_request_during_a_self_update(here: Site, tmp_path: Path) -> None:
     if not versions.earlier(tmp_path / "earlier", "bd649225"):
         pytest.skip("a shallow clone does not have the earlier commit")

@@ -49,7 +49,7 @@ def test_renaming_a_platform_unit_warns_with_both_directories(here):
         assert "volumes/main/kv" in warning and "volumes/main/cache" in warning
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_new_directory_warns_and_a_rename_keeps_the_guard_against_vanished_data(here):
     deploy(here, "shop", "services:\n" + writer("db", "one/rows", "{directory: one}")).good()
     warning = deploy(here, "shop", "services:\n" + writer("db", "two/rows", "{directory: two}")).good().err

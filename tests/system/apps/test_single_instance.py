@@ -63,7 +63,7 @@ def test_one_instance_never_has_two_runs(here: Site) -> None:
     assert (here.root / "single.txt").read_text().splitlines() == ["begin 1", "end 1", "begin 2", "end 2", "begin 1"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["system", "boot"])
 def test_runs_never_overlap_while_a_child_exits_slowly_and_the_platform_is_killed(here: Site, victim: str) -> None:
     """The main process exits immediately. The release fails, so the rollback is covered too."""
@@ -79,7 +79,7 @@ def test_runs_never_overlap_while_a_child_exits_slowly_and_the_platform_is_kille
     assert lines == ["begin 1", "end 1", "begin 2", "end 2", "begin 1"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_log_smoke_test_reads_only_the_new_run(here: Site) -> None:
     smoke = "{log: 'with apples'}"
     deploy(here, "logged", "apples", smoke).good()
@@ -87,7 +87,7 @@ def test_a_log_smoke_test_reads_only_the_new_run(here: Site) -> None:
     assert done.code == 6 and "rolled back logged to apples" in done.err and "smoke test" in done.err, done.err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_tcp_smoke_test_needs_the_port_of_the_new_run(here: Site) -> None:
     port = free_port()
     smoke, serves = f"{{tcp: {port}}}", f"exec {sys.executable} -uc '{LISTENER}' {port}"

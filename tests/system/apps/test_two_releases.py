@@ -80,9 +80,9 @@ class Shop:
     ("accepts", "how"),
     [
         ([1, 2], "transactions"),
-        pytest.param([1, 2], "read", marks=pytest.mark.nightly),
-        pytest.param([2], "transactions", marks=pytest.mark.nightly),
-        pytest.param([1, 2], "cluster", marks=pytest.mark.nightly),
+        pytest.param([1, 2], "read", marks=pytest.mark.slow),
+        pytest.param([2], "transactions", marks=pytest.mark.slow),
+        pytest.param([1, 2], "cluster", marks=pytest.mark.slow),
     ],
     ids=str,
 )

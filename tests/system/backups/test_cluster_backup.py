@@ -5,15 +5,12 @@ from __future__ import annotations
 import json
 import shutil
 
-import pytest
-
 from headworks.config.recipes.definitions import read_definitions
 from support import conda
 from support.cli import SLEEPER, Site
 from support.machines import machines, power_off
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.long
 KEY = "/shared/user/step"
 NOTES = "services:\n  notes: {command: [sleep, infinity], ready: spawned, data: true}\n"
 

@@ -21,7 +21,6 @@ from support.processes import started
 from support.recipes import IDLE, database, environment_of, service_site
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.long
 MANUAL = "every: 36500d, keep_for: 36500d"
 
 
@@ -33,7 +32,7 @@ def backups(here: Site) -> list[dict]:
     return here.hw("backup", "--list", "--json").good().json["backups"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_scheduled_backups_to_s3_survive_an_outage_of_the_store() -> None:
     with seaweedfs.running() as endpoint, cables() as network, service_site() as here:
         store_port = int(endpoint.rpartition(":")[2])
@@ -134,7 +133,7 @@ def test_a_drill_fails_if_a_server_cannot_start_and_reaches_no_other_server() ->
         assert refused.code == 2 and f"--at {backups(here)[1]['id']}" in refused.err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_dump_is_streamed_and_its_failure_makes_the_backup_incomplete() -> None:
     with site() as here:
         rows, kit = here.home / "volumes/main/ledger/rows", here.root / "kit"
@@ -154,7 +153,7 @@ def test_a_dump_is_streamed_and_its_failure_makes_the_backup_incomplete() -> Non
         assert rows.read_text() == "one row"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_copy_does_not_write_to_the_repository_of_its_original() -> None:
     with site() as original, site() as copy:
         original.up(f"backup: {{to: {original.root}/repository, {MANUAL}}}{SLEEPER}")
@@ -181,7 +180,7 @@ def test_a_copy_does_not_write_to_the_repository_of_its_original() -> None:
         assert "still writes to the repository" in copy.hw("backup").err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_lock_of_a_killed_restic_is_removed() -> None:
     with site() as here:
         here.up(f"backup: {{to: {here.root}/repository, {MANUAL}}}{SLEEPER}")
@@ -197,7 +196,7 @@ def test_the_lock_of_a_killed_restic_is_removed() -> None:
         here.hw("backup").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_a_restore_without_restic_falls_back_to_the_dump_for_a_newer_postgresql() -> None:
     """The new machine downloads both from conda-forge, which has only a newer PostgreSQL here."""

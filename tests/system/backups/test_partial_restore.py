@@ -13,8 +13,6 @@ from support.orders import UNLOADABLE
 from support.ports import free_port
 from support.recipes import IDLE, QUICK, database, deploy, environment_of, service_site
 
-pytestmark = pytest.mark.long
-
 
 def query(url: str, sql: str) -> list:
     with psycopg.connect(url, autocommit=True) as connection:
@@ -64,7 +62,7 @@ def test_a_single_database_service_topic_or_volume_can_be_restored() -> None:
         assert not list(here.home.glob("runtime/offsite/headworks-copy-*"))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_dump_that_fails_leaves_the_other_databases_running() -> None:
     with service_site() as here:
         here.up(database(free_port()) + f"  api: {{{IDLE}, bind: [db]}}\n")

@@ -16,7 +16,6 @@ from support.cli import Site
 from support.recipes import environment_of, service_site
 from support.shipped_recipes import service_of
 
-pytestmark = pytest.mark.long
 WRITER = """
 import itertools, os, psycopg, time
 servers = [psycopg.connect(os.environ[name + "_DATABASE_URL"], autocommit=True) for name in "AB"]
@@ -85,7 +84,7 @@ def test_all_stores_are_restored_to_a_consistent_point(here: Site) -> None:
     assert orders.assert_one_instant(here) in bounds[2]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_client_of_two_postgresql_servers_is_paused() -> None:
     """The second server sets its mark a second after the first, and must not be ahead of it."""
     with service_site() as here:

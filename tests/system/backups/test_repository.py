@@ -34,7 +34,6 @@ from support.restic_repository import corrupt, largest_pack
 from support.ssh_server import ssh_server
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.long
 MANUAL = {"every": "36500d", "keep_for": "36500d"}
 SCHEDULED = {"HEADWORKS_UNIT": "backup"}
 KEY = "backup.admin.password"
@@ -106,7 +105,7 @@ def test_a_kit_recovers_a_platform_after_a_new_key_damage_and_the_return_of_the_
         assert listed(new, kit)[-1]["id"] == owners
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_proxied_service_never_starts_in_the_former_directory(monkeypatch: pytest.MonkeyPatch) -> None:
     with site() as here:
         monkeypatch.setenv("PATH", wrapper_in(here.root))
@@ -121,7 +120,7 @@ def test_a_proxied_service_never_starts_in_the_former_directory(monkeypatch: pyt
         assert first == str(here.folder) and set(later) == {str(moved)}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_home_is_restored_even_if_the_directory_of_the_configuration_cannot_be_created() -> None:
     with site() as lost, site() as new:
         up(lost)
@@ -137,7 +136,7 @@ def test_the_home_is_restored_even_if_the_directory_of_the_configuration_cannot_
         assert SecretFiles(new.home).copy(KEY) == SecretFiles(lost.home).copy(KEY)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_restores_and_drills_ignore_a_superseded_machine_that_has_not_noticed_yet() -> None:
     with site() as lost, site() as new:
         up(lost, every="1h")
@@ -161,7 +160,7 @@ def test_restores_and_drills_ignore_a_superseded_machine_that_has_not_noticed_ye
         assert "taken over" in lost.hw("secret", "rotate", KEY).err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_change_of_the_key_survives_an_interruption_at_each_step() -> None:
     with site() as here:
         up(here)
@@ -186,7 +185,7 @@ def test_a_change_of_the_key_survives_an_interruption_at_each_step() -> None:
         assert offsite_of(here.home).restic.key == " changed by another node "
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_scheduled_backups_find_damage_daily_and_mark_the_backups_that_are_lost() -> None:
     with site() as here:
         up(here, every="1h")
@@ -216,7 +215,7 @@ def restic(request: pytest.FixtureRequest, tmp_path: Path) -> Restic:
     return restic
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", ["missing", "truncated", "corrupt", "tree", "index"])
 def test_after_a_repair_the_same_data_is_uploaded_again(restic: Restic, tmp_path: Path, damage: str) -> None:
     def upload() -> str:
@@ -245,7 +244,7 @@ def test_after_a_repair_the_same_data_is_uploaded_again(restic: Restic, tmp_path
     assert (tmp_path / "restored/file").read_bytes() == content
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_key_is_added_and_the_others_are_removed(restic: Restic) -> None:
     restic.add_key(" new ")
     assert keys.is_outdated("key", restic.with_key(" new "))
@@ -254,7 +253,7 @@ def test_a_key_is_added_and_the_others_are_removed(restic: Restic) -> None:
         restic.contact()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_repository_on_s3_gets_a_new_key_and_is_repaired(tmp_path: Path) -> None:
     with seaweedfs.running() as endpoint:
         login = {"AWS_ACCESS_KEY_ID": seaweedfs.KEY, "AWS_SECRET_ACCESS_KEY": seaweedfs.SECRET}
@@ -276,7 +275,7 @@ def test_a_repository_on_s3_gets_a_new_key_and_is_repaired(tmp_path: Path) -> No
         assert not restic.check(10 << 20)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_drill_fails_if_a_program_is_not_in_the_backup() -> None:
     with site() as here:
         units = add_reader(here) + "\ntasks: {nap: {command: [sleep, '1']}}"
@@ -298,7 +297,7 @@ def append_only_server(directory: Path, *options: str) -> Iterator[int]:
         yield port
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_backups_work_with_an_append_only_server_and_a_private_ca(tmp_path: Path) -> None:
     ca, key, store = tmp_path / "ca.pem", tmp_path / "key.pem", tmp_path / "store"
     subject = ("-subj", "/CN=nas", "-addext", "subjectAltName=IP:127.0.0.1")
@@ -332,7 +331,7 @@ def test_backups_work_with_an_append_only_server_and_a_private_ca(tmp_path: Path
         here.hw("restore", kit, "--list", env={"SSL_CERT_FILE": str(tmp_path / "elsewhere.pem")}).good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_backups_and_the_kit_use_the_outbound_proxy_and_ca(tmp_path: Path) -> None:
     with (
         http_proxy(tmp_path) as proxy,
@@ -349,7 +348,7 @@ def test_backups_and_the_kit_use_the_outbound_proxy_and_ca(tmp_path: Path) -> No
         assert len(listed(new, kit)) == 1 and not read_kit(Path(kit)).attachments.missing
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_refused_deletion_and_a_missing_ca_are_reported(tmp_path: Path) -> None:
     """A recent restic exits with status 0 if it cannot delete a snapshot."""
     with append_only_server(tmp_path / "store") as port:
@@ -364,7 +363,7 @@ def test_a_refused_deletion_and_a_missing_ca_are_reported(tmp_path: Path) -> Non
             Restic(env | {"RESTIC_CACERT": f"{tmp_path}/lost.pem"}, "test", tmp_path, ()).exists()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_kit_of_an_sftp_repository_has_the_ssh_key(tmp_path: Path) -> None:
     """A wrapper gives the platform an SSH configuration, since ssh ignores HOME."""
     with ssh_server() as ssh, site() as here:

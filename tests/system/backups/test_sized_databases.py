@@ -19,7 +19,6 @@ from support.shipped_recipes import service_of
 from support.volumes import allocation_pool, apply, listed
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.long
 NOTES = """
 app: shop
 volumes: {notes: {}}
@@ -57,7 +56,7 @@ def assert_reported_full(here: Site) -> bool:
     return True
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_sized_database_keeps_its_data_through_allocation_and_recovery(pool: Path, here: Site) -> None:
     directory, kit, archive = here.home / "volumes/main/db", here.root / "plant.kit", here.root / "plant.tar"
     db = service_of("postgresql", shared_buffers="16MB")

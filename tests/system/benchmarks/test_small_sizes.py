@@ -82,8 +82,7 @@ ALONE = (
 )
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "command",

@@ -86,7 +86,7 @@ def test_postgresql_under_write_load_is_restored_into_another_home() -> None:
         assert not (new.home / "volumes/main/db.dump").exists()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_load_starts_over_after_a_failure_or_an_interruption(tmp_path: Path) -> None:
     fail, hold, loaders, file = (tmp_path / name for name in ("fail", "hold", "loaders", "backup.tar"))
     with site() as here:
@@ -209,7 +209,7 @@ stages:
             assert {Path(name).name for name in archive.getnames()} & files.keys() == {"site list.csv", "ca.pem"}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_only_active_releases_keep_their_virtualenv(tmp_path: Path) -> None:
     with site() as here:
         here.up()
@@ -235,7 +235,7 @@ services:
         assert Path(f"/proc/{here.until('web', 'ready')['pid']}/cwd").resolve().name == "v1"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_postgresql_in_an_app_survives_deployments_and_a_rename() -> None:
     port, started = free_port(), "select pg_postmaster_start_time()"
     url, migration = database_url(port), 'tasks:\n  migrate: {command: ["true"], upgrade: {}, depends_on: [db]}\n'

@@ -91,7 +91,7 @@ def _search_answers(here: Site) -> None:
         assert not [form for form in (CANARY, "into the env", "of-the-cluster") if form in output], words
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_former_secrets_and_values_are_not_in_the_bundle() -> None:
     """A rotated secret is redacted. An ordinary variable has no history, so its earlier runs are omitted."""
     with site() as here:
@@ -127,7 +127,7 @@ def test_a_stopped_platform_can_be_bundled() -> None:
         assert contents["logs/main/plain.txt"].endswith("hello"), "of who was given nothing all is packed"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_large_logs_are_cut_at_their_beginning() -> None:
     with site() as here:
         here.up()

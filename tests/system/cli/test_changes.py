@@ -144,7 +144,7 @@ def test_an_alarm_with_a_secret_key_is_redacted_and_can_be_handled() -> None:
             assert secret not in str(call(here.home, "GET", f"/api/v1/{resource}", **operator))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_changes_of_all_nodes_are_merged() -> None:
     with joined(("a", "b"), "tasks: {{fails: {{command: ['false']}}}}\n") as nodes:
         nodes["b"].hw("secret", "set", "key", "--generate", env=ANN).good()
@@ -154,7 +154,7 @@ def test_the_changes_of_all_nodes_are_merged() -> None:
         assert "secret set key (on b)" in nodes["a"].hw("events", "--subject", "key").good().out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_backup_keeps_the_history_and_a_restore_adds_to_it() -> None:
     with site() as here:
         here.up()

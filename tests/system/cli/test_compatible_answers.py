@@ -16,7 +16,6 @@ def now() -> Iterator[set[str]]:
         yield set(answers.lines(here))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("commit", sorted(path.name for path in offer.OLDER.iterdir()))
 def test_responses_keep_their_published_fields(now: set[str], commit: str) -> None:
     before = offer.older(commit, "answers")

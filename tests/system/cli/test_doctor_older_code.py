@@ -60,7 +60,7 @@ def test_an_older_broker_is_replaced_and_no_record_is_lost() -> None:
             assert cluster.offsets([("levels", 0)], END) == {("levels", 0): written[0]}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_doctor_checks_older_code() -> None:
     """Covers the code of the system process."""
     with site() as here:

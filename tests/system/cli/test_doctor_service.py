@@ -59,7 +59,7 @@ def test_doctor_checks_under_service(machine: Machine) -> None:
     machine.run(f"{HW} doctor under-service")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_up_returns_to_the_service_and_works_without_it(machine: Machine) -> None:
     machine.run(f"{ANN} {HW} up /srv -d && {HW} install-service")
     assert "is running outside" in machine.run(f"{HW} up -d")
@@ -76,7 +76,7 @@ def test_up_returns_to_the_service_and_works_without_it(machine: Machine) -> Non
     assert machine.run("systemctl is-active headworks-plant || :").strip() in ("inactive", "failed")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_service_of_a_user_is_started_only_if_it_outlives_the_log_out(machine: Machine) -> None:
     user_systemd(machine.inside, UID, Path("/srv/ann"))
     systemctl = f"{ANN} env XDG_RUNTIME_DIR=/run/user/{UID} systemctl --user"
@@ -90,7 +90,7 @@ def test_the_service_of_a_user_is_started_only_if_it_outlives_the_log_out(machin
     assert not (machine.root / EXCEPTIONS).exists()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_needrestart_restarts_other_services_and_only_lists_headworks(machine: Machine) -> None:
     ours, other = ("headworks-plant", "headworks-a.b"), "headworks-plant2"
     machine.run(f"{ANN} mkdir -p {HOME}; mkdir /opt/a.b; {HW} install-service && hw --home /opt/a.b install-service")

@@ -41,7 +41,7 @@ def test_the_last_attempt_of_a_task_sets_the_exit_code_at_each_start() -> None:
             assert pid_of(here.home) is None
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("units", "words", "code"),
     [
@@ -88,7 +88,7 @@ def test_a_restart_does_not_end_the_platform_but_a_signal_does(number: int) -> N
         assert pid_of(here.home) is None
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_unit_of_a_deployed_app_ends_the_platform() -> None:
     with site() as here:
         here.up()

@@ -21,7 +21,7 @@ from headworks.client.boot import pid_of
 from headworks.client.calls import exchange
 from support.cli import HW, SLEEPER, Site, site
 from support.processes import alive
-from support.sizes import nightly_except
+from support.sizes import slow_except
 from support.waiting import wait_for
 
 UNITS = """
@@ -156,7 +156,7 @@ def _commands() -> Iterator[tuple[str, ...]]:
         yield from ((name, *filter(None, [other])) for other in below if other != "watch")
 
 
-@pytest.mark.parametrize("argument", nightly_except(["", "no/such#thing.9", "\udcff\n"], "\udcff\n"))
+@pytest.mark.parametrize("argument", slow_except(["", "no/such#thing.9", "\udcff\n"], "\udcff\n"))
 def test_unusual_arguments_crash_no_command(
     here: Site, argument: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

@@ -42,7 +42,7 @@ def here() -> Iterator[Site]:
         yield test_site
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_problems_and_hints_fit_a_small_screen(here: Site) -> None:
     terminal = Terminal(here, "top", columns=80, lines=24)
     before = terminal.settings
@@ -62,7 +62,7 @@ def test_problems_and_hints_fit_a_small_screen(here: Site) -> None:
     assert terminal.written.endswith(LEAVE_ALT_SCREEN.encode()) and terminal.settings == before
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_output_follows_scrolls_back_and_is_searched(here: Site) -> None:
     terminal = Terminal(here, "top")
     terminal.type("/web\r\x1b[B\r")
@@ -100,7 +100,7 @@ def test_units_are_stopped_started_and_run(here: Site) -> None:
     assert terminal.ended() == 0
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_live_view_survives_a_system_process_restart(here: Site) -> None:
     terminal = Terminal(here, "top")
     terminal.until_shown("● ready")
@@ -115,7 +115,7 @@ def test_the_live_view_survives_a_system_process_restart(here: Site) -> None:
     assert terminal.written.endswith(LEAVE_ALT_SCREEN.encode()), "the terminal is left as it was"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_exception_leaves_a_clean_terminal(here: Site) -> None:
     """The message appears below the earlier content of the screen."""
     program = here.folder / "fails.py"
@@ -129,7 +129,7 @@ def test_an_exception_leaves_a_clean_terminal(here: Site) -> None:
     assert terminal.settings == before
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_top_refuses_a_missing_or_dumb_terminal(here: Site) -> None:
     assert "not a terminal" in here.hw("top").err
     terminal = Terminal(here, "top", TERM="dumb")
@@ -137,7 +137,7 @@ def test_top_refuses_a_missing_or_dumb_terminal(here: Site) -> None:
     assert terminal.ended() == 2
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_live_view_works_without_colours_and_utf8(here: Site) -> None:
     terminal = Terminal(here, "top", NO_COLOR="1", LC_ALL="C", LANG="C")
     lines = terminal.until_shown("* ready", "report")
@@ -147,7 +147,7 @@ def test_the_live_view_works_without_colours_and_utf8(here: Site) -> None:
     assert terminal.ended() == 0
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_over_ssh_the_view_takes_input_resizes_and_exits_on_disconnect(here: Site) -> None:
     with ssh_server() as (program, *login):
         settings = [f"{name}={value}" for name, value in here.environment().items() if name != "LANG"]
@@ -176,7 +176,7 @@ def test_over_ssh_the_view_takes_input_resizes_and_exits_on_disconnect(here: Sit
 
 
 @pytest.mark.alone
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_thousand_units_cost_little_while_nothing_happens() -> None:
     with site() as large, site() as small:
         for one, count in ((large, 1000), (small, 20)):

@@ -83,10 +83,9 @@ def here() -> Iterator[Site]:
         yield test_site
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(600 + COUNT / 2)
-@pytest.mark.parametrize("kind", ["tasks", pytest.param("services", marks=[pytest.mark.nightly, pytest.mark.alone])])
+@pytest.mark.parametrize("kind", ["tasks", pytest.param("services", marks=[pytest.mark.slow, pytest.mark.alone])])
 def test_every_command_works_with_very_many_units(here: Site, kind: str) -> None:
     here.write(configuration(kind, 1))
     hw(here, "up . --wait")

@@ -235,7 +235,7 @@ done
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_systemd_messages_about_a_killed_boot_are_silenced_as_documented(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs/operations/platforms.md").read_text()
     quiet = "\n".join(re.findall(r"`((?:LogLevelMax|SyslogLevel)=\w+)`", page))

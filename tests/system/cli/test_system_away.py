@@ -32,7 +32,7 @@ def _waits_long(here: Site) -> bool:
     return system["state"] == "waiting" and (system["next_try_at"] or 0) - time.time() > 1.5
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_every_command_waits_for_the_system_process() -> None:
     with site() as here:
         here.up()

@@ -49,11 +49,10 @@ def platform() -> Iterator[Platform]:
         yield platform
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("width", "theme"),
     [
-        pytest.param(width, theme, marks=() if (width, theme) in USUAL else pytest.mark.nightly)
+        pytest.param(width, theme, marks=() if (width, theme) in USUAL else pytest.mark.slow)
         for width in WIDTHS
         for theme in THEMES
     ],
@@ -85,7 +84,7 @@ CONTROLS = """() => [...document.querySelectorAll("a[href], button, input, selec
   .filter((one) => one.checkVisibility() && !one.disabled && one.tabIndex >= 0)"""
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_keyboard_reaches_all_controls_and_no_state_needs_its_colour(platform: Platform, browser: Browser) -> None:
     shapes: dict[str, str] = {}
     with browsing(platform, browser) as tab:

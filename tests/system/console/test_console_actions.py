@@ -73,7 +73,7 @@ def test_an_action_on_all_filtered_units_has_one_result_for_each(platform: Platf
     platform.ask("unhold", "main/pump-1")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_selection_offers_only_applicable_actions(platform: Platform, tab: Tab) -> None:
     tab.open("units?filter=pump")
     tab.page.get_by_role("checkbox", name="Select all rows").check()
@@ -94,7 +94,7 @@ def test_a_selection_offers_only_applicable_actions(platform: Platform, tab: Tab
     expect(bulk.get_by_role("button", name="Restart", exact=True)).to_be_enabled()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_title_counts_problems(platform: Platform, tab: Tab) -> None:
     expect(tab.page).to_have_title(re.compile(r"^Overview"))
     assert platform.ask("run", "main/import")["status"] == "failed"
@@ -106,7 +106,7 @@ def test_the_title_counts_problems(platform: Platform, tab: Tab) -> None:
     expect(tab.page.locator("#icon")).to_have_attribute("href", "icon.svg")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_live_updates_can_be_paused(platform: Platform, tab: Tab) -> None:
     tab.open("units?filter=pump-2")
     row = tab.page.get_by_role("row", name="pump-2")
@@ -123,7 +123,7 @@ def test_live_updates_can_be_paused(platform: Platform, tab: Tab) -> None:
     platform.ask("start", "main/pump-2")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_global_output_search_links_to_the_matching_line(tab: Tab) -> None:
     tab.open("logs")
     expect(tab.page.get_by_text("valve 0 opened").first).to_be_visible()
@@ -135,7 +135,7 @@ def test_a_global_output_search_links_to_the_matching_line(tab: Tab) -> None:
     expect(tab.page.get_by_role("log", name="Output of pump-2").locator(".line.is")).to_contain_text("valve 2 opened")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_backfill_runs_are_listed_before_they_start(platform: Platform, tab: Tab) -> None:
     tab.open("unit/main%2Fhourly")
     tab.page.get_by_role("button", name="Backfill").click()
@@ -147,7 +147,7 @@ def test_backfill_runs_are_listed_before_they_start(platform: Platform, tab: Tab
     expect(tab.page.get_by_role("log", name="Results of actions")).to_contain_text("24 runs succeeded")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_keyboard_shortcuts_are_explained(tab: Tab) -> None:
     tab.page.keyboard.press("?")
     expect(tab.page.get_by_role("dialog", name="Keyboard")).to_contain_text("Filter or search")
@@ -167,7 +167,7 @@ def test_on_a_phone_a_failed_unit_is_found_read_and_started(platform: Platform, 
         expect(tab.page.get_by_role("log", name="Results of actions")).to_contain_text("import finished")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_stopping_the_https_relay_warns_of_a_lockout(browser: Browser) -> None:
     with running_in_process() as platform, browsing(platform, browser) as tab:
         platform.apply(service("console-https", ["sleep", "1000"]))

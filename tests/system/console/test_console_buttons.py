@@ -241,9 +241,8 @@ def carry_out(tab: Tab, button: Locator, name: str) -> list[str]:
     return lines
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=() if name in DAILY else pytest.mark.nightly) for name in BUTTONS]
+    "name", [pytest.param(name, marks=() if name in DAILY else pytest.mark.slow) for name in BUTTONS]
 )
 def test_a_button_its_command_and_the_api_do_the_same(platform: Platform, tab: Tab, viewer: Tab, name: str) -> None:
     compared, posts, lines = Compared(platform, BUTTONS[name]), list[Request](), list[str]()
@@ -279,7 +278,7 @@ def test_a_button_its_command_and_the_api_do_the_same(platform: Platform, tab: T
     assert (refused.status, refused.json["code"]) == (403, "viewer")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("look", [variant for variant in ALL_LOOKS if variant != USUAL], ids=str)
 def test_every_button_works_at_the_other_widths_and_themes(platform: Platform, browser: Browser, look: Look) -> None:

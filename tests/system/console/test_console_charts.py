@@ -171,7 +171,7 @@ def chart(tab: Tab, **request: object) -> Any:
     return response
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_day_keeps_its_spikes_in_the_topic_the_archive_and_a_link(here: Site, tab: Tab) -> None:
     produce(here, "day", day_of_readings())
     whole, main = re.compile(r"12 series, .* from -5 to 97"), tab.page.locator("main")

@@ -60,7 +60,7 @@ def test_a_lost_connection_is_shown_and_disables_buttons_until_it_recovers(tab: 
     expect(tab.page.get_by_role("row", name="web-20")).to_contain_text("inactive")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_double_click_stops_nothing_and_a_failure_shows_its_reason(tab: Tab, platform: Platform) -> None:
     tab.open("unit/main%2Fweb-01")
     tab.page.get_by_role("button", name="Stop", exact=True).dblclick()
@@ -72,7 +72,7 @@ def test_a_double_click_stops_nothing_and_a_failure_shows_its_reason(tab: Tab, p
     expect(tab.page.get_by_role("button", name="Unhold", exact=True)).to_be_visible()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_viewers_see_why_they_cannot_press_buttons(platform: Platform, browser: Browser) -> None:
     with browsing(platform, browser, role="viewer") as tab:
         tab.open("unit/main%2Fweb-02")
@@ -100,7 +100,7 @@ def refuse(status: int, body: str, route: Route) -> None:
     route.fulfill(status=status, body=body)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_each_failure_of_an_action_has_its_reason_at_the_button(tab: Tab, platform: Platform) -> None:
     answers = {
         403: "cannot make changes: alice has read-only access",
@@ -127,7 +127,7 @@ def test_each_failure_of_an_action_has_its_reason_at_the_button(tab: Tab, platfo
     assert platform.instance("main/web-03")["found"] == "ready"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_button_shows_a_timeout_and_then_the_completion(tab: Tab) -> None:
     tab.open("unit/main%2Fweb-04")
     tab.page.evaluate("""() => {

@@ -122,7 +122,7 @@ def test_every_page_works_under_a_path_prefix_and_no_secret_reaches_the_browser(
     assert not [text for text in received if SECRET in text]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_all_pages_show_one_time_zone(tab: Tab, platform: Platform) -> None:
     platform.ask("run", "main/greet")
     event = platform.get("/v1/events?kind=RunEnded&about=main/greet")["events"][-1]
@@ -139,7 +139,7 @@ def test_all_pages_show_one_time_zone(tab: Tab, platform: Platform) -> None:
     expect(tab.page.locator("#clock")).to_contain_text("KST")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_action_continues_after_an_expired_session(tab: Tab, platform: Platform) -> None:
     tab.allow("401")
     tab.open("unit/main%2Fgreet")
@@ -162,7 +162,7 @@ def test_an_action_continues_after_an_expired_session(tab: Tab, platform: Platfo
     assert "unit/main%2Fgreet" in tab.page.url
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_double_click_starts_one_run_and_arguments_are_passed(tab: Tab, platform: Platform) -> None:
     before = count_runs(platform, "greet")
     tab.open("unit/main%2Fgreet")
@@ -179,7 +179,7 @@ def test_a_double_click_starts_one_run_and_arguments_are_passed(tab: Tab, platfo
     assert count_runs(platform, "greet") == before + 1
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_command_is_copied_where_the_browser_offers_no_clipboard(tab: Tab) -> None:
     tab.page.add_init_script("Object.defineProperty(navigator, 'clipboard', {value: undefined})")  # as on plain HTTP
     tab.open("units")
@@ -191,7 +191,7 @@ def test_a_command_is_copied_where_the_browser_offers_no_clipboard(tab: Tab) -> 
     expect(tab.page.get_by_role("searchbox")).to_have_value("hw ps")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_copy_confirmation_survives_a_rerender(tab: Tab) -> None:
     message = tab.page.evaluate("""async () => {
       const [{ command }, { patch }] = await Promise.all([import("./parts.js"), import("./patch.js")]);
@@ -205,7 +205,7 @@ def test_a_copy_confirmation_survives_a_rerender(tab: Tab) -> None:
     assert message == "Copied"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_command_in_a_confirmation_dialog_has_the_same_effect(tab: Tab, platform: Platform) -> None:
     tab.open("unit/main%2Fleft")
     for verb in ("Restart", "Stop", "Start"):
@@ -242,7 +242,7 @@ def test_browsing_changes_nothing_and_each_run_shows_its_origin(tab: Tab, platfo
     expect(tab.page.get_by_role("table")).to_contain_text("run requested by")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_cancelling_a_backfill_also_cancels_its_queued_runs(tab: Tab, platform: Platform) -> None:
     tab.open("unit/main%2Fslow")
     tab.page.get_by_role("button", name="Backfill").click()
@@ -255,7 +255,7 @@ def test_cancelling_a_backfill_also_cancels_its_queued_runs(tab: Tab, platform: 
     assert platform.get("/v1/units/main/slow")["instances"][0]["waiting"] == []
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_one_paused_schedule_has_no_next_run(tab: Tab, platform: Platform) -> None:
     tab.open("unit/main%2Fslow")
     tab.page.get_by_role("button", name="Pause", exact=True).click()
@@ -266,7 +266,7 @@ def test_one_paused_schedule_has_no_next_run(tab: Tab, platform: Platform) -> No
     platform.ask("resume", "main/slow")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_problem_shows_the_preceding_change_and_who_acknowledged_it(
     tab: Tab, platform: Platform, console: ConsoleSpec
 ) -> None:
@@ -285,7 +285,7 @@ def test_a_problem_shows_the_preceding_change_and_who_acknowledged_it(
     expect(tab.page.get_by_text("changed the unit's configuration")).to_be_visible()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_events_show_who_reset_a_consumer_group(tab: Tab) -> None:
     tab.open("topics/plc.raw")
     tab.page.get_by_role("button", name="Reset offsets of archive").click()
@@ -298,7 +298,7 @@ def test_events_show_who_reset_a_consumer_group(tab: Tab) -> None:
     )
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_large_binary_value_is_listed_and_downloaded_completely(tab: Tab, platform: Platform) -> None:
     value = b"\xff\x00broken " + b"x" * 900_000
     with connect(platform.get("/v1/topics")["bootstrap"]) as client:
@@ -315,14 +315,14 @@ def test_a_large_binary_value_is_listed_and_downloaded_completely(tab: Tab, plat
     assert download.value.path().read_bytes() == value
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_run_in_the_schedule_opens_its_unit(tab: Tab) -> None:
     tab.open("schedule?filter=often")
     tab.page.get_by_role("group", name="Runs of often").locator(".mark.done").first.press("Enter")  # others cover it
     expect(tab.page.get_by_role("heading", name="often")).to_be_visible()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_page_reports_being_offline_and_remembers_line_wrapping(tab: Tab) -> None:
     for text in ("ERR_INTERNET_DISCONNECTED", "WebSocket connection"):
         tab.allow(text)
@@ -338,7 +338,7 @@ def test_the_page_reports_being_offline_and_remembers_line_wrapping(tab: Tab) ->
     expect(tab.page.get_by_role("button", name="Wrap")).to_have_attribute("aria-pressed", "false")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_pause_of_all_schedules_survives_the_system_process(tab: Tab, platform: Platform) -> None:
     platform.call("POST", "/v1/requests", {"verb": "pause", "args": {"everything": True, "reason": "new disks"}})
     banner = tab.page.get_by_role("status").filter(has_text="All schedules are paused")
@@ -351,7 +351,7 @@ def test_a_pause_of_all_schedules_survives_the_system_process(tab: Tab, platform
     expect(banner).to_have_count(0)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_machine_is_shown_while_the_system_process_is_down(tab: Tab, platform: Platform) -> None:
     tab.allow("503")
     tab.open("health")

@@ -10,7 +10,7 @@ from support.machines import machines, power_off
 from support.tunnels import wait_for_tunnel, with_openssh
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_offline_edge_node_is_not_a_problem(browser: Browser) -> None:
     with with_openssh(), machines("main", "north", edges=["north"]) as (main, north):
         north.up("services: {collect: {command: [sleep, 1d]}}")

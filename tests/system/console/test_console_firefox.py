@@ -16,7 +16,7 @@ PLACES = {
 PUMP = ["sh", "-c", "while ! [ -e open ]; do sleep 0.05; done; printf x; exec sleep 1000"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_every_page_works_in_firefox() -> None:
     with running() as platform, firefox() as browser:
         platform.apply(service("pump", PUMP, directory=str(platform.home)))

@@ -58,7 +58,7 @@ def answer_slowly(route: Route) -> None:
 
 
 @pytest.mark.alone
-@pytest.mark.parametrize("slow_answers", [0, pytest.param(2, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("slow_answers", [0, pytest.param(2, marks=pytest.mark.slow)])
 def test_a_full_disk_is_on_its_row_before_the_next_survey(
     tab: Tab, platform: Platform, tmp_path: Path, slow_answers: int
 ) -> None:

@@ -56,7 +56,7 @@ def test_each_node_has_an_inventory(tab: Tab) -> None:
     check_layout(tab, "machines")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_usage_is_charted_against_the_limits(nodes: dict[str, Site], tab: Tab) -> None:
     file = directory_of(nodes["edge"].home, "main/web") / FILE_NAME
     present, start = wait_for(lambda: read(file).reports, "the spawn report"), time.time() - 3000

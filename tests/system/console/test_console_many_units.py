@@ -76,7 +76,7 @@ def test_a_page_loads_with_few_requests(tab: Tab) -> None:
     assert len(resources) <= 6, resources  # alerts, rules, events, next runs, apps and pauses
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_select_all_includes_matching_units_that_are_not_rendered(tab: Tab) -> None:
     tab.open("units?filter=unit-&sort=-name")
     first = tab.page.locator("tbody tr:not(.gap)").first
@@ -87,7 +87,7 @@ def test_select_all_includes_matching_units_that_are_not_rendered(tab: Tab) -> N
     expect(tab.page.get_by_role("group", name="Selected units")).to_contain_text("149 selected")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_each_counter_opens_exactly_the_counted_units(platform: Platform, tab: Tab) -> None:
     platform.ask("restart", "unit-003")
     counts = platform.get("/v1/units?limit=0")["counts"]
@@ -104,7 +104,7 @@ def test_each_counter_opens_exactly_the_counted_units(platform: Platform, tab: T
             expect(tab.page.get_by_text("No matching units.")).to_be_visible()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_filter_works_while_updates_are_paused(tab: Tab) -> None:
     tab.open("units")
     tab.page.get_by_role("button", name="Pause updates").click()
@@ -112,7 +112,7 @@ def test_a_filter_works_while_updates_are_paused(tab: Tab) -> None:
     expect(tab.page.locator("tbody tr:not(.gap)")).to_have_count(10)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_home_and_end_lead_to_the_ends_of_a_log_and_few_rows_are_in_the_page(tab: Tab) -> None:
     tab.open("unit/main%2Floud")
     log = tab.page.get_by_role("log", name="Output of loud")
@@ -135,7 +135,7 @@ def live(console: Console, cookie: str) -> ClientConnection:
     return connect(f"ws://{console.host}/live", additional_headers=headers, max_size=None)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_many_tabs_need_no_more_connections_to_the_platform(platform: Platform) -> None:
     console = Console(platform)
     cookie = console.log_in()
@@ -171,7 +171,7 @@ def until(tab: ClientConnection, *texts: str) -> list[str]:
     return [matches[text] for text in texts]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_platform_is_followed_only_while_there_is_a_tab(
     platform: Platform, monkeypatch: pytest.MonkeyPatch
 ) -> None:

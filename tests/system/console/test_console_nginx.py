@@ -48,7 +48,7 @@ def published(tmp_path: Path) -> Iterator[tuple[Platform, str]]:
         yield platform, url
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_every_page_and_live_output_work_behind_nginx(
     published: tuple[Platform, str], browser: Browser, tmp_path: Path
 ) -> None:

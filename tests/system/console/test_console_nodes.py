@@ -105,7 +105,7 @@ def test_one_request_acts_on_a_selection_of_all_nodes(nodes: Nodes, tab: Tab) ->
     expect(tab.page.get_by_role("row", name="restart api@edge-2")).to_contain_text("(console)")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_schedules_of_all_nodes_are_shown_and_paused(nodes: Nodes, tab: Tab) -> None:
     tab.open("schedule")
     expect(tab.page.get_by_role("group", name="Runs of greet")).to_have_count(3)
@@ -122,7 +122,7 @@ def test_schedules_of_all_nodes_are_shown_and_paused(nodes: Nodes, tab: Tab) -> 
     expect(banner).to_have_count(0)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_problems_and_health_of_another_node_are_shown(nodes: Nodes, tab: Tab) -> None:
     tab.open("overview")
     nodes["edge-1"].hw("run", "greet")
@@ -145,7 +145,7 @@ def test_problems_and_health_of_another_node_are_shown(nodes: Nodes, tab: Tab) -
     tab.picture("nodes-health")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_unresponsive_node_becomes_unknown_and_the_others_stay_usable(nodes: Nodes, tab: Tab) -> None:
     tab.allow("503")
     tab.open("units")
@@ -174,7 +174,7 @@ def test_an_unresponsive_node_becomes_unknown_and_the_others_stay_usable(nodes: 
     expect(tab.page.get_by_text("is unreachable")).to_have_count(0)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_node_that_is_down_is_one_alert_and_a_problem_in_the_live_view(nodes: Nodes) -> None:
     def alerts() -> list[str]:
         return [alert["text"] for alert in Platform(nodes["main"].home).get("/v1/alerts")["alerts"]]

@@ -95,7 +95,7 @@ def test_output_is_searched_followed_and_never_moves_while_it_is_read(
     assert log.evaluate(top) == pytest.approx(before, abs=1)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_log_jumps_to_a_given_time(tab: Tab) -> None:
     tab.open("unit/main%2Fpump")
     log = tab.page.get_by_role("log", name="Output of pump")
@@ -105,7 +105,7 @@ def test_the_log_jumps_to_a_given_time(tab: Tab) -> None:
     expect(tab.page.get_by_role("button", name="Follow")).to_have_attribute("aria-pressed", "false")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_earlier_runs_keep_their_output_and_results(tab: Tab) -> None:
     tab.open("unit/main%2Fbroken")
     log = tab.page.get_by_role("log", name="Output of broken")
@@ -114,7 +114,7 @@ def test_earlier_runs_keep_their_output_and_results(tab: Tab) -> None:
     expect(tab.page.get_by_text("sh -c 'echo last words; exit 3'")).to_be_visible()  # its settings
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_chosen_time_zone_is_remembered_and_applies_to_downloads(tab: Tab) -> None:
     tab.open("unit/main%2Fpump?kind=stderr")
     tab.page.get_by_role("button", name="choose the time zone").click()
@@ -150,7 +150,7 @@ def test_output_can_be_filtered_to_errors_and_downloaded(tab: Tab) -> None:
     assert download.value.path().read_text().count("\n") == LINES + 2
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_both_streams_are_in_order_and_levels_leave_out_other_lines(browser: Browser) -> None:
     turns = 'for n in 1 2 3; do echo "INFO $n"; echo "WARNING $n" >&2; done; echo ERROR 4; exec sleep 1000'
     with running_in_process() as platform:

@@ -58,7 +58,7 @@ def test_skipped_runs_are_listed_with_their_reason(tab: Tab) -> None:
     expect(missed.get_by_role("row", name="busy").first).to_contain_text("still running")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_runs_missed_during_downtime_are_listed(platform: Platform, tab: Tab) -> None:
     """A run counts as missed only after 30 seconds, so this test is slow."""
     tab.allow("503")

@@ -69,7 +69,7 @@ def check_layout(tab: Tab, name: str) -> None:
         tab.check_access()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_service_shows_its_bindings_and_last_backup(here: Site, tab: Tab) -> None:
     tab.page.get_by_role("link", name="Services", exact=True).click()
     service = tab.page.get_by_role("region", name="Service db")
@@ -110,7 +110,7 @@ def test_an_app_shows_its_address_commit_and_build_logs(here: Site, tab: Tab) ->
     expect(tab.page.get_by_text("No build log on this node.")).to_be_visible()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_stopped_app_has_no_live_link_and_can_be_started(here: Site, browser: Browser) -> None:
     here.hw("app", "stop", "shop").good()
     tab = new_tab(browser, here.hw("console").good().out.strip())

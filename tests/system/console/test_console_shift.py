@@ -16,7 +16,6 @@ from support.browser import Tab, agree, new_tab
 from support.waiting import wait_for
 from support.waterworks import Waterworks, waterworks
 
-pytestmark = pytest.mark.long
 DEVICE = '=<img src=x onerror="alert(1)">/kessel [ü]'  # markup, a formula, a path and a glob
 RAISING = ("AlertRaised", "AlertRepeated")
 NORMAL = {"celsius": 70, "bar": 4, "flow": 100.5, "kw": 20}
@@ -165,7 +164,7 @@ def test_pipelines_show_their_conditions_and_redrive_dead_letters(plant: Waterwo
     assert plant.get("/v1/dead-letters/efficiency")["first_pending"]["0"] > 0
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_silences_can_be_scheduled_and_alarms_acknowledged_in_bulk(plant: Waterworks, phone: Tab) -> None:
     page = phone.page
     for silence in plant.get("/v1/silences")["silences"]:

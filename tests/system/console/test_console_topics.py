@@ -146,7 +146,7 @@ def test_a_group_resumes_at_the_previewed_offsets(tab: Tab, platform: Platform) 
 
 
 @pytest.mark.parametrize(
-    "place", [*(pytest.param(choice, marks=pytest.mark.nightly) for choice in ("start", "time")), "offset"]
+    "place", [*(pytest.param(choice, marks=pytest.mark.slow) for choice in ("start", "time")), "offset"]
 )
 def test_a_group_is_reset_to_the_start_a_time_or_an_offset(tab: Tab, platform: Platform, place: str) -> None:
     topic, now_ms = f"to-{place}", int(time.time() * 1000)
@@ -232,7 +232,7 @@ with connect(sys.argv[1]) as client:
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.alone
 def test_a_flood_of_records_is_sampled_and_blocks_no_other_tab(tab: Tab, platform: Platform) -> None:
     bootstrap = platform.get("/v1/topics")["bootstrap"]
@@ -262,7 +262,7 @@ def test_records_are_filtered_by_time_range_and_partition(tab: Tab) -> None:
         assert text.startswith("0\t")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_long_search_shows_progress_until_it_finds_the_record(tab: Tab, platform: Platform) -> None:
     with connect(platform.get("/v1/topics")["bootstrap"]) as client:
         client.create_topic("long", 1, {})

@@ -83,8 +83,7 @@ def press(tab: Tab, name: str) -> str:
     return agree(tab)
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize("look", LOOKS, ids=str)
 def test_version_buttons_match_their_commands(platform: Platform, browser: Browser, look: Look) -> None:
     lines, first = list[str](), events_after(platform, 0)[-1]["seq"]

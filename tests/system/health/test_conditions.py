@@ -30,7 +30,7 @@ from support.power_cuts import machine
 from support.receivers import HttpServer, http_server
 from support.recipes import service_site
 from support.shipped_recipes import declare
-from support.sizes import nightly_except
+from support.sizes import slow_except
 from support.waiting import wait_for
 
 SLEEP = "command: [sleep, infinity], ready: spawned"
@@ -267,8 +267,7 @@ def test_the_table_covers_every_condition_kind() -> None:
     assert set(Kind) - TABLE.keys() == {Kind.LIMIT}  # needs cgroup v2: see tests/vm
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("kind", nightly_except(TABLE, *GATE))
+@pytest.mark.parametrize("kind", slow_except(TABLE, *GATE))
 def test_a_condition_appears_in_every_view(scene: Scene, kind: Kind) -> None:
     row = TABLE[kind]
     row.provoke(scene)
@@ -298,7 +297,7 @@ def test_a_healthy_platform_has_no_condition_in_any_view(scene: Scene) -> None:
     here.hw("doctor", "conditions", "certificates", "dead-letters").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_delay_within_max_delay_is_no_condition(scene: Scene) -> None:
     target = f"'postgresql://plant@127.0.0.1:{free_port()}/plant?table=a'"
     here = scene.up(f"{TOPICS}stages: {{up: {{from: a, to: {target}, max_delay: 1d}}}}\nhealth: off")
@@ -310,7 +309,7 @@ def test_a_delay_within_max_delay_is_no_condition(scene: Scene) -> None:
     assert here.units()["up"]["pid"] == pid
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_acknowledged_incident_from_a_log_returns_only_with_a_new_line(scene: Scene) -> None:
     here = scene.up("tasks: {load: {command: [echo, lost 3 rows], incident_log: 'lost \\d+'}}")
 
@@ -325,7 +324,7 @@ def test_an_acknowledged_incident_from_a_log_returns_only_with_a_new_line(scene:
         assert incidents() == []
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_mosquitto_reports_drops_that_continue_after_an_acknowledgement(scene: Scene) -> None:
     overflowing_mosquitto(scene)
     here = scene.here

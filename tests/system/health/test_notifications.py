@@ -121,7 +121,7 @@ def test_a_full_disk_is_notified_and_stops_the_heartbeat() -> None:
         here.hw("down").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_unavailable_topics_are_notified_and_stop_the_heartbeat() -> None:
     with site() as here, http_server() as hook, socket.create_server(("127.0.0.1", free_port())) as occupied:
         engine = f"engines: {{streams: 'embedded://127.0.0.1:{occupied.getsockname()[1]}'}}\ntopics: {{orders: {{}}}}\n"

@@ -41,7 +41,7 @@ def printed(here: Site, name: str, text: str) -> None:
     wait_for(lambda: text in here.hw("logs", name).out, f"{name} to print {text!r}")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_copo_application_runs() -> None:
     with site() as here:
         script(here.folder / "fetch.sh", "echo fetched")
@@ -53,7 +53,7 @@ def test_a_copo_application_runs() -> None:
         printed(here, "count", "counted apples")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_murmurs_example_runs() -> None:
     with site() as here:
         script(here.folder / "scripts/start-zk.bsh", 'echo "in $TZ"; exec sleep 86400')
@@ -65,7 +65,7 @@ def test_murmurs_example_runs() -> None:
         printed(here, "ems-2", "in Europe/London")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_jobs_of_a_crontab_run_as_under_cron() -> None:
     with site() as here:
         home = here.folder / "home"
@@ -138,7 +138,7 @@ module.exports = { apps: names.map(name => (
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("node") is None, reason="there is no node")
 def test_processes_of_pm2s_cluster_mode_share_a_port() -> None:
     with site() as here:
@@ -176,7 +176,7 @@ processes:
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_procfile_and_process_compose_share_an_env_file() -> None:
     with site() as here:
         (here.folder / ".env").write_text("COLOUR=#ff0000\nPORT=7000\n")
@@ -210,7 +210,7 @@ def test_import_has_machine_readable_output(tmp_path: Path) -> None:
     ]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_three_commands_migrate_cron_supervisord_and_systemd_jobs() -> None:
     with site() as here:
         folder = here.folder
@@ -251,7 +251,7 @@ WantedBy=multi-user.target
         assert {"loop-job", "loop-later", "worker", "collector", "prepare", "tidy"} <= set(shown.split())
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_importing_from_this_machine_is_read_only(tmp_path: Path) -> None:
     script(tmp_path / "bin/crontab", '[ "$*" = -l ] && echo "5 4 * * * /srv/mine"')
     units = tmp_path / ".config/systemd/user"

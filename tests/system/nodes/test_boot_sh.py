@@ -206,8 +206,7 @@ def interrupt(machine: Machine, word: str, file: str) -> None:
     process.communicate()
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_standalone_server_becomes_an_edge_node(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (first, second):
         for process in [machine.start("/opt/kit/boot.sh") for machine in (first, second)]:
@@ -221,7 +220,6 @@ def test_a_standalone_server_becomes_an_edge_node(tmp_path: Path, kit: Path) -> 
         assert "as the platform's user, headworks" in first.run("hw backup /etc/backup.tar.gz", code=1)
 
 
-@pytest.mark.long
 def test_two_machines_become_one_platform_through_one_port(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (first, second):
         with traffic(first) as seen:
@@ -301,7 +299,7 @@ def the_platform_of_the_user_who_called_sudo(machine: Machine) -> None:
     assert machine.run("find ~alice/.headworks ! -user alice") == ""
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_first_machine_installs_from_a_clone_and_provisions_the_next(tmp_path: Path, kit: Path) -> None:
     """A directory stands in for the package index, which lacks one of the clients."""
     with debian_machines(tmp_path) as (first, second):
@@ -385,7 +383,7 @@ def test_incompatible_packages_change_nothing(tmp_path: Path) -> None:
         is_refused(machine, "nginx : Depends: libc6 (>= 99)")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_bare_machine_keeps_nothing_of_the_hosts_nginx(tmp_path: Path) -> None:
     with bare(tmp_path) as machine:
         before = versions(machine)
@@ -397,7 +395,7 @@ def test_a_bare_machine_keeps_nothing_of_the_hosts_nginx(tmp_path: Path) -> None
         is_refused(machine, "nginx")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_rerunning_boot_sh_repairs_files_that_a_power_cut_emptied(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (machine, _):
         machine.run("/opt/kit/boot.sh && systemctl stop headworks nginx-headworks")
@@ -408,7 +406,7 @@ def test_rerunning_boot_sh_repairs_files_that_a_power_cut_emptied(tmp_path: Path
         is_minimal(machine)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_packages_of_other_machines_and_broken_ones_change_nothing(tmp_path: Path) -> None:
     with bare(tmp_path) as machine:
         debs = machine.root / "opt/kit/debs"
@@ -431,7 +429,7 @@ def test_packages_of_other_machines_and_broken_ones_change_nothing(tmp_path: Pat
         is_refused(machine, "nginx_9.0-1_all.deb is corrupt")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_only_needed_packages_are_installed_also_after_a_kill(tmp_path: Path) -> None:
     with bare(tmp_path) as machine:
         debs = machine.root / "opt/kit/debs"
@@ -452,7 +450,7 @@ def test_only_needed_packages_are_installed_also_after_a_kill(tmp_path: Path) ->
         assert machine.run("find /etc/systemd/system /opt/headworks -name nginx.service -o -name masked") == ""
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_nginx_stays_masked_if_the_administrator_has_masked_it(tmp_path: Path) -> None:
     with bare(tmp_path) as machine:
         for name in ("nginx", "libnginx-mod-stream"):
@@ -463,7 +461,7 @@ def test_nginx_stays_masked_if_the_administrator_has_masked_it(tmp_path: Path) -
             assert machine.run("readlink /etc/systemd/system/nginx.service").strip() == "/dev/null"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_packages_that_the_manual_fetches_are_enough_without_internet(tmp_path: Path) -> None:
     fetched(*NGINX)  # skips where there are no package sources
     command = re.findall(r"^mkdir debs.*?download$", INSTALLATION, re.DOTALL | re.MULTILINE)[0]
@@ -481,7 +479,7 @@ def test_the_packages_that_the_manual_fetches_are_enough_without_internet(tmp_pa
         machine.run("apt-get check")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_different_kind_of_machine_downloads_compatible_packages(tmp_path: Path, kit: Path) -> None:
     """Directories stand in for the package sources and the package index."""
     with debian_machines(tmp_path) as (machine, _):
@@ -517,7 +515,7 @@ def test_a_different_kind_of_machine_downloads_compatible_packages(tmp_path: Pat
         assert machine.run(state) == before and nodes(machine) == {"node1": "up"}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_boot_sh_converges_wherever_it_was_killed(tmp_path: Path, kit: Path) -> None:
     moments = Random(FIRST_SEED)
     for number in range(MACHINES):
@@ -538,7 +536,7 @@ def test_boot_sh_converges_wherever_it_was_killed(tmp_path: Path, kit: Path) -> 
                 assert listening(machine) == {"0.0.0.0:443", "[::]:443"}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_one_command_sets_up_a_bare_machine_over_ssh(tmp_path: Path, kit: Path) -> None:
     """With the key of the user who has called sudo."""
     server = unpacked("openssh-server", "libwrap0")
@@ -582,7 +580,7 @@ def serves(machine: Machine) -> bool:
     return machine.run(f"set -e; for i in 1 2 3 4; do {ask}; done") == "shop" * 4
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_a_cluster_works_through_port_443_and_serves_during_a_partition(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (first, second):
@@ -609,7 +607,7 @@ def test_a_cluster_works_through_port_443_and_serves_during_a_partition(tmp_path
     assert len({one.home for one in lifetimes}) == 2 and not list(exclusive.overlaps(lifetimes, "writer"))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_records_pass_port_443_exactly_once_across_a_partition(
     tmp_path: Path,
@@ -654,7 +652,7 @@ def lines_of(machine: Machine) -> str:
     return f"{text}\n".replace(f"/{HOME}", machine.name)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_a_machine_behind_a_router_can_join(tmp_path: Path, kit: Path) -> None:
     """The new node can reach the first node, but not vice versa."""
@@ -670,7 +668,7 @@ def test_a_machine_behind_a_router_can_join(tmp_path: Path, kit: Path) -> None:
         assert not programs(second) and wait_for(lambda: serves(second), "answers of the other machine")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_servers_recover_from_a_lost_first_node_as_documented(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (first, second):
@@ -699,7 +697,7 @@ def test_servers_recover_from_a_lost_first_node_as_documented(tmp_path: Path, ki
         recover("no-backup")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_a_restored_server_gets_its_programs_and_nginx_without_the_store(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (node, _):
@@ -714,7 +712,7 @@ def test_a_restored_server_gets_its_programs_and_nginx_without_the_store(tmp_pat
         node.run(f"systemctl is-active nginx-headworks && /{HOME}/runtime/packages/restic/bin/restic version")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_one_command_recovers_a_server_whose_user_has_another_id(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (lost, new):
@@ -738,7 +736,7 @@ def blocks(page: str, after: str = "") -> list[str]:
     return [re.sub(r"sudo -u (\w+)", r"runuser -u \1 --", block) for block in code_blocks]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_git_push_and_tunnels_go_through_port_443_with_known_keys_only(tmp_path: Path, kit: Path) -> None:
     allow, settings = blocks("deployment/apps.md", "### Through port 443")[:2]
     with pair(tmp_path, kit) as (node, laptop), traffic(node) as seen:
@@ -778,7 +776,7 @@ def test_git_push_and_tunnels_go_through_port_443_with_known_keys_only(tmp_path:
     assert seen == {"tcp 443"}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_postgresql_coordinates_through_pgbouncer_and_port_443(tmp_path: Path, kit: Path) -> None:
     """Follows docs/clusters/pgbouncer.md, with a standby. The second machine joins after the store has moved."""

@@ -56,7 +56,7 @@ def test_the_destinations_of_one_server_outlive_it() -> None:
         wait_for(lambda: "no destination is configured" in c.hw("alert", "test").err, "the withdrawal")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_destination_that_only_one_server_can_use_is_a_risk() -> None:
     with http_server() as hook, machines("a", "b") as (a, b):
         set_chat(b, f"{hook.url}/unrelated", "--local")
@@ -71,7 +71,7 @@ def test_a_destination_that_only_one_server_can_use_is_a_risk() -> None:
         assert "send alerts" not in a.hw("status").out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_each_alert_is_sent_once_also_after_the_loss_of_a_server() -> None:
     with with_openssh(), http_server() as hook, machines("a", "b", "c", "box", edges=["box"]) as (a, b, c, box):
 
@@ -112,7 +112,7 @@ def test_each_alert_is_sent_once_also_after_the_loss_of_a_server() -> None:
             assert kinds(subject) == [RAISED, SOLVED], hook.alerts()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_alarms_of_an_edge_node_are_handled_on_any_server() -> None:
     with with_openssh(), http_server() as hook, machines("a", "b", "box", edges=["box"]) as (a, b, box):
 
@@ -156,7 +156,7 @@ def test_the_alarms_of_an_edge_node_are_handled_on_any_server() -> None:
         assert notified().count("p02") == 2
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_alarm_escalates_after_the_loss_of_its_server() -> None:
     with http_server() as chat, http_server() as pager, machines("a", "b") as (a, b):
 

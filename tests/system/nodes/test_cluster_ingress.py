@@ -18,8 +18,6 @@ from support.pebble import ISSUED, pebble
 from support.waiting import wait_for
 from support.web_app import COMMAND, PROGRAM, Response, fetch
 
-pytestmark = pytest.mark.long
-
 
 def test_every_node_serves_a_name_with_one_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", wrapper_in(tmp_path))

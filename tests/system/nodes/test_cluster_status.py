@@ -90,7 +90,7 @@ def test_a_node_without_a_secret_is_reported_and_takes_over_once_it_has_it(nodes
     first.hw("app", "remove", "sec").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_node_that_stays_on_an_old_release_is_reported(nodes: list[Site]) -> None:
     first, spare = nodes
     deploy(first, "shop", "v1", "node: every")

@@ -7,8 +7,6 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
-import pytest
-
 from support import platform_versions as versions
 from support.cli import SLEEPER, Site, site
 from support.ports import free_port
@@ -44,7 +42,6 @@ def start_released(python: Path, nodes: list[Site]) -> None:
     hw(first, "deploy", "../plant")
 
 
-@pytest.mark.long
 def test_a_released_cluster_is_updated_node_by_node(tmp_path: Path) -> None:
     versions.earlier(tmp_path / "released", "4fed950a")
     project = tmp_path / "released/pyproject.toml"  # without extras, whose new dependencies would need an index

@@ -169,7 +169,7 @@ def test_older_versions_and_edge_nodes_exclude_each_other(cluster: list[Site]) -
     a.hw("node", "rm", "old").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_external_store_stays_hidden_and_removal_closes_connections(cluster: list[Site]) -> None:
     a, b, box = cluster
     with etcd_cluster() as etcd:

@@ -15,7 +15,7 @@ from support.other_users import as_nobody, is_answered, read_as_shop
 from support.postgresql import postgresql
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 
 ORDERS = f"topics: {{orders: {{}}}}{SLEEPER}"
 USERS = 'users: {shop: {password: "${secret:shop}", read: orders}}'

@@ -14,7 +14,7 @@ from support.node_topics import WRITER, deploy_counter, given, is_reading, lines
 from support.redis import PASSWORD, redis_server
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 
 GAUGE = """
 services:

@@ -85,7 +85,7 @@ def test_a_failing_canary_stops_the_rollout(nodes: list[Site]) -> None:
     assert starts(north) == before and starts(south)[-2:] == ["bad S none", "1 S none"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_refusal_on_an_edge_node_keeps_its_hint(nodes: list[Site]) -> None:
     server, file = nodes[0], nodes[0].root / "link/app.yaml"
     file.parent.mkdir()
@@ -130,7 +130,7 @@ def test_an_offline_node_is_pending_and_catches_up(nodes: list[Site]) -> None:
     assert not part.parent.exists()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_offline_node_keeps_its_backlog_and_is_not_updated(nodes: list[Site]) -> None:
     main, _, south = nodes
     stage = f"{{from: buffer, to: 'kafka://127.0.0.1:{free_port()}/readings', ready: spawned}}"
@@ -148,7 +148,7 @@ def test_an_offline_node_keeps_its_backlog_and_is_not_updated(nodes: list[Site])
     assert (skipped.code, skipped.json["not_updated"]) == (3, ["south"])
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_edge_node_is_updated_through_its_tunnel(nodes: list[Site], tmp_path: Path) -> None:
     main = nodes[0]
     versions.present(tmp_path / "present")

@@ -14,7 +14,6 @@ from support.machines import machines, power_off
 from support.recovery_steps import follow_manual
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.long
 APP = """
 version: 1
 app: shop
@@ -58,7 +57,7 @@ def runs_release(machine: Site, release: str) -> bool:
         return f"8640{release}" in file.read()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_without_a_backup_the_survivors_keep_their_settings_and_processes() -> None:
     with machines("main", "east", "west") as (main, east, west):
         main.hw("node", "label", "west", "site=north").good()
@@ -95,7 +94,7 @@ def test_with_a_backup_the_survivors_reconnect_and_get_the_latest_release() -> N
         assert runs_release(replacement, "3") and runs_release(edge, "3")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_orphaned_app_survives_a_failed_adoption_and_stops_once_it_runs_elsewhere() -> None:
     """The new first node never had the app, so its own release numbers would collide with those of the orphan."""
     with machines("main", "edge") as (main, edge), machines("spare") as (spare,):
@@ -115,7 +114,7 @@ def test_an_orphaned_app_survives_a_failed_adoption_and_stops_once_it_runs_elsew
         wait_for(lambda: "web" not in edge.units(), "the orphan to stop")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_refused_deployment_leaves_an_unrelated_app_of_the_same_name_running() -> None:
     local = 'version: 1\napp: shop\nservices: {web: {command: [sleep, "999"], upgrade: {healthy_for: 100ms}}}'
     with machines("main", "edge") as (main, edge):
@@ -129,7 +128,7 @@ def test_a_refused_deployment_leaves_an_unrelated_app_of_the_same_name_running()
         assert (web_pid(main), web_pid(edge)) == pids
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_adoption_can_move_an_exclusive_service() -> None:
     def write_exclusive(machine: Site, release: str, node: str) -> Site:
         with (write_app(machine, release, f"[{node}, unused]").folder / "shop/app.yaml").open("a") as file:

@@ -17,7 +17,7 @@ from support.nodes import frozen
 from support.ports import free_port
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 
 TOPIC = f"topics: {{orders: {{}}}}{SLEEPER}"
 BUFFER = """

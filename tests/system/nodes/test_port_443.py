@@ -11,7 +11,7 @@ import pytest
 from support.debian_machines import Machine, debian_machine, debian_machines, install, nft, only_443, with_hw
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 
 NGINX = "nginx", "nginx-common", "libnginx-mod-stream"
 SSHD = "openssh-server", "openssh-client", "openssh-sftp-server", "libwrap0", "runit-helper"

@@ -36,7 +36,7 @@ def listens(node: Site, port: int) -> bool:
     return pid is not None and any(entry.laddr.port == port for entry in psutil.Process(pid).net_connections("tcp"))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_failing_nginx_is_reported_and_a_running_one_is_adopted() -> None:
     with behind_nginx("first") as (node,):
         address = host_and_port(front.internal_address(load(node.home), front.BROWSERS))
@@ -61,7 +61,7 @@ def test_a_failing_nginx_is_reported_and_a_running_one_is_adopted() -> None:
         wait_for(lambda: not psutil.pid_exists(master), "nginx to stop when nothing is published")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_routes_survive_a_cold_start_and_follow_changes_without_the_store() -> None:
     old, new = free_port(), free_port()
     with behind_nginx("first", "server", "client") as (first, server, client):

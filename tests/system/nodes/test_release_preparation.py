@@ -40,7 +40,7 @@ def source(node: Site, app: str, **services: str) -> str:
     return str(directory)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_node_needs_only_the_secrets_of_units_that_may_run_on_it(nodes: list[Site]) -> None:
     first, edge = nodes
     first.hw("deploy", source(first, "a", db=f"node: first, {SECRET}", local=SECRET, probe="node: edge")).good()
@@ -69,7 +69,7 @@ def test_a_node_checks_the_signature_of_an_archive_from_another_node(nodes: list
     assert first.units()["gate"]["ready"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_emptied_release_is_restored_from_its_kept_source(nodes: list[Site]) -> None:
     first, edge = nodes
     first.hw("deploy", source(first, "e", pump="node: edge")).good()

@@ -122,7 +122,7 @@ def test_an_unavailable_store_server_is_reported_and_reconnected(plant: Plant) -
     assert value(plant.edge) == "spelt" and not troubles(plant.edge, "nodes")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["copied", "moved"])
 def test_a_move_that_was_interrupted_continues_with_the_same_command(plant: Plant, step: str) -> None:
     edge = plant.edge
@@ -155,7 +155,7 @@ def use_all_commands(writer: Site, reader: Site) -> None:
         watching.wait()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_store_migrates_between_all_engines(plant: Plant) -> None:
     with etcd_cluster() as etcd, zookeeper() as keeper:
         for address in (etcd.address("plant"), keeper.url("/plant"), "embedded", keeper.url("/plant"), plant.url):
@@ -167,7 +167,7 @@ def test_the_store_migrates_between_all_engines(plant: Plant) -> None:
     plant.edge.hw("store", "put", KEY, "spelt").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_cluster_survives_the_permanent_loss_of_the_first_node(plant: Plant) -> None:
     """Its instances are replaced, and another node admits a new node and removes the lost one."""
     folder = plant.first.root / "shop"

@@ -44,7 +44,7 @@ def check_without_store(edge: Site) -> None:
     assert (shop(edge)["release"], shop(edge)["others"]) == ("1.0", [])
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_node_keeps_its_current_release_during_a_store_outage() -> None:
     with machines("first", "edge") as (first, edge):
         deploy(first, "1.0").good()

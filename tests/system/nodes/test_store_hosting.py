@@ -25,7 +25,6 @@ from support.machines import machines, power_off
 from support.ports import free_ports
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.long
 SLOW_S = 300.0
 KEY = "/shared/user/step"
 APP = """
@@ -74,7 +73,7 @@ def refusal(node: Site, *arguments: str) -> str:
     return " ".join(result.err.split())
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["etcd", "zookeeper"])
 def test_the_store_survives_lost_members(engine: str) -> None:
     with machines("a", "b", "c", "d") as (a, b, c, d):
@@ -121,7 +120,7 @@ def test_the_store_survives_lost_members(engine: str) -> None:
         wait_for(lambda: ensembles(c) == ensembles(d) == [], "the removal of the old members")
 
 
-@pytest.mark.parametrize("engine", ["zookeeper", pytest.param("etcd", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("engine", ["zookeeper", pytest.param("etcd", marks=pytest.mark.slow)])
 def test_an_interrupted_command_resumes_and_one_backup_restores_the_store(engine: str) -> None:
     with machines("a", "b", "c") as (a, b, c):
         a.hw("store", "put", KEY, "embedded").good()
@@ -152,7 +151,7 @@ def test_an_interrupted_command_resumes_and_one_backup_restores_the_store(engine
         b.hw("node", "invite").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_hosting_can_be_abandoned_and_undone() -> None:
     with machines("a", "b", "c") as (a, b, _):
         a.hw("store", "put", KEY, "embedded").good()
@@ -170,7 +169,7 @@ def test_hosting_can_be_abandoned_and_undone() -> None:
         assert ensembles(a) == []
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_declared_etcd_replaces_a_lost_member() -> None:
     with machines("a", "b", "c", "d") as (a, b, c, _):
         port = first_options("etcd")[-1]

@@ -23,7 +23,7 @@ from support.postgresql import USER, Server, postgresql, program
 from support.waiting import wait_for
 from support.zookeeper import Ensemble, zookeeper
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 
 APP = """
 version: 1

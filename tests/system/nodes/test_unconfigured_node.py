@@ -8,7 +8,7 @@ from support.cli import site
 from support.ports import free_port
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_stage_of_another_node_is_not_found() -> None:
     with site() as first, site() as second:
         first.up("topics: {raw: {}}\nstages: {archive: {from: raw, to: copy}}\n")

@@ -42,7 +42,7 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     yield folder / "bin"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("heading", "removal"),

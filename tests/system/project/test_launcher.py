@@ -79,8 +79,7 @@ def run(clone: Path, *arguments: str, path: str | None = None) -> tuple[int, str
     return process.returncode, out, err
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 def test_the_environment_is_built_once_and_rebuilt_when_broken(clone: Path) -> None:
     """All cases share one clone, because building an environment is slow."""
     both = [start(clone, "one"), start(clone, "two words")]

@@ -35,8 +35,7 @@ def test_every_dependency_has_a_minimum() -> None:
     assert all(map(lowest, project["dependencies"]))
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(3600)
 @pytest.mark.skipif(sys.version_info >= (3, 12), reason="the lowest versions have no packages for newer Pythons")
 def test_the_lowest_versions_work(tmp_path: Path) -> None:

@@ -42,8 +42,7 @@ def python(version: str, folder: Path) -> str:
     return str(folder / "bin/python")
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_newer_python_works(version: str, tmp_path: Path) -> None:

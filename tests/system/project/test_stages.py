@@ -218,7 +218,7 @@ def test_nightly_tests_run_with_the_seeds_of_the_day(
 ) -> None:
     monkeypatch.delenv("TEST_SEED", raising=False)
     monkeypatch.setenv("LOG_KILLS", "7")
-    text = "import os\ndef test_a(): pass\n@pytest.mark.nightly\ndef test_b():\n"
+    text = "import os\ndef test_a(): pass\n@pytest.mark.slow\ndef test_b():\n"
     write(stages, text + "    assert int(os.environ['TEST_SEED']) > 0 and os.environ['LOG_KILLS'] == '7'\n")
     assert stages.main(["wire"]) == 0
     assert last_line(capfd) == "1 passed, 0 failed, 0 skipped"
@@ -231,7 +231,7 @@ def test_a_small_nightly_run_uses_the_default_sizes(
     stages: ModuleType, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("LOG_KILLS", raising=False)
-    write(stages, "import os\n@pytest.mark.nightly\ndef test_b(): assert 'LOG_KILLS' not in os.environ\n")
+    write(stages, "import os\n@pytest.mark.slow\ndef test_b(): assert 'LOG_KILLS' not in os.environ\n")
     assert stages.main(["wire", "--nightly", "--small"]) == 0
     assert last_line(capfd) == "1 passed, 0 failed, 0 skipped"
     assert stages.main(["wire", "--nightly"]) == 1
@@ -282,7 +282,7 @@ def test_an_unknown_stage_is_refused(stages: ModuleType) -> None:
     assert caught.value.code == 2
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_quick_run_covers_the_selection_and_all_covers_the_rest(
     stages: ModuleType, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -304,7 +304,7 @@ def test_a_quick_run_covers_the_selection_and_all_covers_the_rest(
 
 @pytest.mark.parametrize("entry", ["wire/test_it.py::test_renamed", "wire/test_it.py::test_b", "!wire/test_deleted.py"])
 def test_a_stale_selection_fails(stages: ModuleType, capfd: pytest.CaptureFixture[str], entry: str) -> None:
-    write(stages, "def test_a(): pass\n@pytest.mark.nightly\ndef test_b(): pass\n")
+    write(stages, "def test_a(): pass\n@pytest.mark.slow\ndef test_b(): pass\n")
     (stages.ROOT / "tests/quick.txt").write_text(entry)
     assert stages.main([]) == 1
     assert f"tests/quick.txt:1: no test matches {entry}" in capfd.readouterr().out
@@ -328,7 +328,7 @@ def test_b():
 
 
 @pytest.mark.parametrize(
-    "name", ["SIGTERM", *(pytest.param(signal_name, marks=pytest.mark.nightly) for signal_name in ("SIGINT", "SIGHUP"))]
+    "name", ["SIGTERM", *(pytest.param(signal_name, marks=pytest.mark.slow) for signal_name in ("SIGINT", "SIGHUP"))]
 )
 def test_a_signal_ends_the_tests_and_prints_the_totals(stages: ModuleType, name: str) -> None:
     """The tests get time to stop their platforms, which would otherwise keep running."""

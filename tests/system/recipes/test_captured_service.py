@@ -54,7 +54,7 @@ def test_a_table_is_replicated_and_replayed_through_a_topic() -> None:
             wait_for(lambda: "is copied again" in here.hw("status").out, "the incident")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_edited_query_file_is_reported_until_a_replay() -> None:
     stage = '{from: "service:db?table=t&capture=changes", sql: "${file:q.sql}", to: "sqlite:r.db?table=t&upsert=id"}'
     with service_site() as here:

@@ -41,7 +41,7 @@ def assert_refused(here: Site, message: str) -> None:
     assert not (data_of(here) / "damaged").exists()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("recipe", ["redis", "valkey"])
 def test_redis_sets_corrupt_files_aside_and_refuses_unknown_formats(recipe: str) -> None:
     with service_site() as here:
@@ -74,7 +74,7 @@ def test_redis_sets_corrupt_files_aside_and_refuses_unknown_formats(recipe: str)
             assert client.dbsize() == 0
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_mosquitto_sets_corrupt_files_aside_and_refuses_unknown_formats() -> None:
     with service_site() as here:
         here.up(declare("mosquitto"))

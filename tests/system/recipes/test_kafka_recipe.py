@@ -34,7 +34,7 @@ from support.recipes import IDLE, QUICK, deploy, environment_of
 from support.waiting import wait_for
 
 SLOW_S = 600
-pytestmark = [pytest.mark.long, pytest.mark.timeout(3 * SLOW_S)]
+pytestmark = pytest.mark.timeout(3 * SLOW_S)
 Cluster = dict[str, Site]
 TRIGGER = """
 tasks:
@@ -196,7 +196,7 @@ def append(node: Site, value: str) -> None:
             client.producer().append("cuts", [Record(None, value.encode())], partition)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("pair", ["ac", "ab", "bc"])
 def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> None:
     """The second node of the pair fails early, so only the first one has all records."""
@@ -215,7 +215,7 @@ def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> 
     absent.hw("up", "-d")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster) -> None:
     first, archive = cluster["a"], str(cluster["a"].root / "backup.tar")
     append(first, "saved")
@@ -244,7 +244,7 @@ def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster)
     assert_delivered_once(cluster, 6)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_recovered_member_is_replicated_again(cluster: Cluster) -> None:
     cluster["c"].hw("up", "-d")
     wait_for(lambda: len(read_definitions(cluster["c"].home)["kafka"].members) == 1)
@@ -252,7 +252,7 @@ def test_a_recovered_member_is_replicated_again(cluster: Cluster) -> None:
     assert replica_sets(cluster["a"]) == {frozenset({1, 4, 5})}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_new_node_inherits_the_topics_and_replaces_a_lost_member(cluster: Cluster) -> None:
     first = cluster["a"]
     power_off(cluster["c"])

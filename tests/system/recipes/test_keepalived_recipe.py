@@ -114,7 +114,7 @@ def await_sync(*members: Member) -> None:
 
 
 @needs_namespaces
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_virtual_ip_follows_a_healthy_server(network: list[Host], tmp_path: Path) -> None:
     switch, *hosts = network
     members = [Member(host, tmp_path / str(host.pid)) for host in hosts]
@@ -167,7 +167,7 @@ def join(stack: ExitStack, hosts: list[Host]) -> list[Site]:
 
 
 @needs_namespaces
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_device_reaches_the_shared_topic_through_either_server(
     network: list[Host], stack: ExitStack, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -45,7 +45,7 @@ def test_drift_raises_an_alert_until_it_is_repaired(here: Site) -> None:
     wait_for(lambda: here.hw("status").code == 0, "a healthy status")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("verb", "operations", "message"),
     [
@@ -60,7 +60,7 @@ def test_an_incomplete_result_is_a_failure(here: Site, verb: str, operations: st
     assert result.code and message in result.err and "no drift" not in result.out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("operation", "unreadable"),
     [

@@ -92,7 +92,7 @@ def test_an_unclean_end_is_an_incident_with_a_time_range() -> None:
         here.hw("status").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("env", [{}, {"EXTRA_ACCOUNTS": "pump secret", "ACCOUNT_TOPICS": "pump a/#"}])
 def test_failed_saves_are_incidents_and_failed_starts_are_not(env: dict[str, str]) -> None:
     with service_site() as here:
@@ -113,7 +113,7 @@ def test_failed_saves_are_incidents_and_failed_starts_are_not(env: dict[str, str
         assert len(possible_losses(here)) == 1
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_frozen_broker_is_replaced_and_keeps_its_messages() -> None:
     with service_site() as here:
         here.up(declare("mosquitto"))
@@ -157,7 +157,7 @@ def test_mosquitto_supports_accounts_retained_messages_and_sessions() -> None:
             assert api.user_data_get() == [b"before the backup", b"before the restart", b"retained"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_reloads_do_not_crash_a_broker_with_an_offline_stage() -> None:
     with service_site() as here:
         poison_freed_memory = {"GLIBC_TUNABLES": "glibc.malloc.tcache_count=0:glibc.malloc.perturb=165"}
@@ -184,7 +184,7 @@ def test_reloads_do_not_crash_a_broker_with_an_offline_stage() -> None:
         assert passwords.read_bytes() == before, "unchanged accounts were reloaded"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_mosquitto_handles_restricted_devices_qos_0_and_oversized_messages() -> None:
     with service_site() as here:
         env = {"EXTRA_ACCOUNTS": "pump secret", "ACCOUNT_TOPICS": "pump write tele/pump/#\npump read cmnd/pump\n"}

@@ -91,7 +91,7 @@ def test_a_shipped_recipe_is_fetched_without_a_configuration(here: Site) -> None
     assert list(here.folder.glob("usb/*/etcd-*"))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_an_installation_needs_no_access_to_the_current_directory(
     mirror: Mirror, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -142,7 +142,7 @@ def test_validation_offers_an_alternative_on_a_machine_without_packages(here: Si
     assert "install seaweedfs yourself" in errors and "apt install absent-server" in errors
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_failed_or_interrupted_download_changes_nothing(here: Site, mirror: Mirror) -> None:
     here.up()
     here.write(PLATFORM)

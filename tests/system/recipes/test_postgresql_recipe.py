@@ -49,7 +49,7 @@ def test_units_share_tables_with_separate_logins_that_are_revoked() -> None:
         here.hw("plan", "--detailed-exitcode").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_deployed_apps_have_their_own_database_and_follow_the_service() -> None:
     with service_site() as here:
         api = f"  api: {{{LOGIN}}}\n"
@@ -116,7 +116,7 @@ def test_data_survives_a_power_cut_and_a_restore_and_never_starts_empty() -> Non
         assert "missing or empty" in here.hw("start", "db").out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_stages_refer_to_the_service_by_name() -> None:
     rest = f"""  api: {{{CLIENT % "create table if not exists orders (id serial primary key)"}}}
 topics: {{orders: {{}}}}
@@ -140,8 +140,7 @@ stages:
         assert query(url, "select count(*) from copies") == [(3,)]
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("fault", ["frozen", "refusing"])
 def test_a_server_that_accepts_no_logins_is_restarted(fault: str) -> None:

@@ -85,7 +85,7 @@ def test_a_unit_on_another_node_waits_for_its_account_and_loses_it(nodes: list[S
     assert b"password authentication failed" in login().stderr
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_movable_unit_keeps_its_binding(nodes: list[Site]) -> None:
     server, client = nodes
     movable = f"{LOGIN}, {QUICK}, node: any"
@@ -97,7 +97,7 @@ def test_a_movable_unit_keeps_its_binding(nodes: list[Site]) -> None:
     client.until("web", "ready")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_bound_unit_starts_on_a_node_that_boots_offline(nodes: list[Site]) -> None:
     server, client = nodes
     deploy(server, "shop", f"services: {{web: {{{IDLE}, {QUICK}, bind: [db], node: client}}}}").good()
@@ -118,7 +118,7 @@ replication:
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_replicated_members_reach_each_other_through_port_443(nodes: list[Site]) -> None:
     _, client = nodes
     (client.folder / "peers").mkdir()

@@ -28,7 +28,7 @@ from support.recipes import QUICK, deploy
 from support.waiting import wait_for
 
 SLOW_S = 400
-pytestmark = [pytest.mark.long, pytest.mark.timeout(3 * SLOW_S)]
+pytestmark = pytest.mark.timeout(3 * SLOW_S)
 SYNCHRONOUS = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'"
 Cluster = dict[str, Site]
 # Appends the number of each acknowledged row to a file.
@@ -135,7 +135,7 @@ def test_acknowledged_rows_survive_the_loss_of_the_primary(cluster: Cluster) -> 
     check_rows(survivor, log)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_service_converted_to_replication_keeps_its_data_and_passwords(cluster: Cluster) -> None:
     (a, b, c), port = cluster.values(), free_ports(24)
     apply(b, port, "extensions: [citext]")
@@ -191,7 +191,7 @@ def test_a_service_converted_to_replication_keeps_its_data_and_passwords(cluster
     query(standby, "INSERT INTO orders DEFAULT VALUES")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_pool_follows_the_primary(cluster: Cluster) -> None:
     node, package = cluster["a"], unpacked("pgbouncer", "libc-ares2")
     for file in (package / "usr/sbin/pgbouncer", *package.glob("usr/lib/*/libcares.so.2")):
@@ -212,7 +212,7 @@ def test_the_pool_follows_the_primary(cluster: Cluster) -> None:
     check_rows(node, log)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_recovered_standby_gets_new_members(cluster: Cluster) -> None:
     node, port = cluster["c"], free_ports(24)
     apply(node, port, "nodes: [a, c]")
@@ -225,7 +225,7 @@ def test_a_recovered_standby_gets_new_members(cluster: Cluster) -> None:
     assert query(cluster["a"], "TABLE kept", "postgres") == ["1", "2", "3"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_primary_without_a_standby_acknowledges_no_commit(cluster: Cluster) -> None:
     apply(cluster["a"], free_ports(12), "nodes: [a, c]")
     leader = primary(cluster["a"])
@@ -245,7 +245,7 @@ def test_a_primary_without_a_standby_acknowledges_no_commit(cluster: Cluster) ->
     assert insert.result().code != 0 and "synchronous replication" in insert.result().err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_change_capture_survives_a_switchover(cluster: Cluster) -> None:
     node, port = cluster["a"], free_ports(12)
     stage = "stages: {copy: {from: 'service:db?table=t&capture=changes', to: 'service:db?table=r&upsert=id'}}\n"
@@ -269,7 +269,7 @@ def test_change_capture_survives_a_switchover(cluster: Cluster) -> None:
     assert "failed over" in node.hw("logs", "copy").out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_change_capture_continues_with_failover_slots(cluster: Cluster) -> None:
     conda.channel("postgresql=17")
     node = cluster["a"]
@@ -301,7 +301,7 @@ def test_change_capture_continues_with_failover_slots(cluster: Cluster) -> None:
     assert "copied again" not in node.hw("logs", "copy").out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_hung_postmaster_is_replaced(cluster: Cluster) -> None:
     apply(cluster["a"], free_ports(12), "nodes: [a, b, c]")
     log = start_writer(cluster["b"])
@@ -314,7 +314,7 @@ def test_a_hung_postmaster_is_replaced(cluster: Cluster) -> None:
     check_rows(node, log)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_primary_outlives_the_quorum_of_the_store(cluster: Cluster) -> None:
     node = cluster["a"]
     apply(node, free_ports(12), "nodes: [a, b, c]", ", keep_slots: barman")
@@ -331,7 +331,7 @@ def test_the_primary_outlives_the_quorum_of_the_store(cluster: Cluster) -> None:
     assert query(node, "SELECT pg_postmaster_start_time()", "postgres") == started
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_standby_without_its_wal_is_copied_again(cluster: Cluster) -> None:
     node = cluster["a"]
     settings = "settings: {wal_keep_size: 16MB, min_wal_size: 32MB}"

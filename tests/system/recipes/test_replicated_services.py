@@ -22,7 +22,6 @@ from support.nodes import joined
 from support.ports import free_port
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.long
 Cluster = dict[str, Site]
 IDLE = "services:\n  idle:\n    command: [sleep, infinity]\n"
 CLIENT = "  client: {command: [sh, -c, 'echo \"at $DB\"; exec sleep infinity'], bind: [db]}\n"
@@ -126,7 +125,7 @@ def test_each_restart_waits_for_the_previous_member(cluster: Cluster, operation:
     wait(client, "db")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_scheduled_backup_waits_for_the_local_member(cluster: Cluster, tmp_path: Path) -> None:
     node, lag = cluster["a"], shared(cluster) / "lag.1"
     node.up(f"{IDLE}backup: {{to: {tmp_path}/repository, every: 36500d, keep_for: 36500d, drill_every: 0s}}\n")
@@ -189,7 +188,7 @@ def test_a_lost_member_is_replaced_without_the_declaring_node(cluster: Cluster) 
     wait_for(lambda: ",d:" in cluster["d"].hw("logs", "client").out)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_member_that_lost_its_data_needs_a_new_id(cluster: Cluster) -> None:
     node = cluster["d"]
     node.hw("stop", "db").good()
@@ -201,7 +200,7 @@ def test_a_member_that_lost_its_data_needs_a_new_id(cluster: Cluster) -> None:
     assert "up to date" in node.hw("service", "upgrade", "db").good().out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_minority_is_recovered_with_its_data_or_without(cluster: Cluster) -> None:
     first = cluster["a"]
     assert "3 of 3 members in sync" in first.hw("service", "recover", "db", "--yes").err

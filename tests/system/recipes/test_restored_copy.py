@@ -46,7 +46,7 @@ def wait_for_reason(here: Site, unit: str, text: str) -> None:
     wait_for(lambda: text in " ".join(here.hw("why", unit).out.split()), f"{unit} to report `{text}`")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_copy_sends_nothing_to_the_servers_of_its_original() -> None:
     queue_port, db_port = free_port(), free_port()
     base = f"""

@@ -25,7 +25,6 @@ from support.recipes import environment_of, service_site
 from support.shipped_recipes import WORKER, assert_confined, back_up, declare, restore
 from support.waiting import TIMEOUT_S
 
-pytestmark = pytest.mark.long
 BUCKET = "media"
 
 
@@ -62,7 +61,7 @@ def assert_internal_listeners_are_private(server: psutil.Process, s3_port: int) 
     assert {path.stat().st_mode & 0o077 for path in unix_sockets(server)} == {0}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_s3_isolates_accounts_and_internal_ports_and_is_backed_up_during_writes() -> None:
     with ExitStack() as cleanup, service_site() as here:
         base = declare("s3", bucket=BUCKET)

@@ -115,7 +115,7 @@ def test_a_failed_upgrade_is_rolled_back(here: Site, data: str, failures: tuple[
     assert_serves(here, "3")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.alone  # a mount namespace of another test would keep the volume in use
 @pytest.mark.parametrize(("data", "failure"), [(HOOKS, "load-2"), ("true", "run-2")], ids=["dump", "copy"])
 def test_a_sized_service_is_upgraded_and_removed(pool: Path, here: Site, data: str, failure: str) -> None:
@@ -144,7 +144,7 @@ def test_a_sized_service_is_upgraded_and_removed(pool: Path, here: Site, data: s
     assert not mount.exists()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_upgrade_resumes_after_power_cuts(here: Site) -> None:
     directory = start_notes(here)
     for step in ("dump", "load"):
@@ -170,7 +170,7 @@ def test_an_upgrade_resumes_after_power_cuts(here: Site) -> None:
     assert_serves(here, "2")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_upgrade_can_be_aborted_and_outlasts_its_terminal(here: Site) -> None:
     directory, hang = start_notes(here), here.folder / "hang-load"
     upgrade = HW, "service", "upgrade", "db", "2"
@@ -229,8 +229,7 @@ def test_backups_are_tracked_and_only_rm_deletes_data(here: Site) -> None:
     assert listed(here)["last_backup_at"] is None and not (directory / "notes").exists()
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 def test_postgresql_is_upgraded_from_the_debian_version_to_18(here: Site) -> None:
     conda.channel("postgresql=18")
     here.up(f"""services:

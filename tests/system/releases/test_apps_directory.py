@@ -69,7 +69,7 @@ def test_the_apps_move_with_the_setting_and_are_built_again() -> None:
         assert not (apps / "shop").exists()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_moved_home_builds_its_apps_again_and_a_failing_build_keeps_the_old_files() -> None:
     with site() as here:
         here.up()

@@ -132,7 +132,7 @@ def test_other_branches_are_only_stored(here: Site, clone: Clone) -> None:
     assert done.returncode != 0 and "cannot delete main" in done.stderr
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_only_one_of_two_concurrent_pushes_is_deployed(here: Site, clone: Clone) -> None:
     """Both are built; git accepts one of them, and that one runs."""
     other = Clone(here, "other")
@@ -190,7 +190,7 @@ def test_a_push_with_a_submodule_is_rejected(here: Site, clone: Clone) -> None:
     assert result.returncode and "submodules are missing (theme)" in result.stderr and branch(here) == before
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", ["objects/??/*", "refs/heads/main", "**/*"], ids=["objects", "branch", "all"])
 def test_a_repository_with_empty_files_is_repaired(here: Site, clone: Clone, pattern: str) -> None:
     clone.commit("before the cut")
@@ -204,7 +204,7 @@ def test_a_repository_with_empty_files_is_repaired(here: Site, clone: Clone, pat
     assert result.returncode == 0 and output(here) == "after the cut", result.stderr
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_failed_first_push_reports_that_nothing_runs(here: Site, clone: Clone) -> None:
     remote = here.hw("git-remote", "blog", "-o", "name").good().out.strip()
     clone.commit("first")

@@ -109,8 +109,8 @@ def test_the_store_shows_an_upgrade_that_is_paused_resumed_and_cancelled(here: S
     assert here.hw("versions", "-o", "name").out == "depot 0.1\n"
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("how", [pytest.param("moved", marks=pytest.mark.nightly), "restored"])
+@pytest.mark.slow
+@pytest.mark.parametrize("how", [pytest.param("moved", marks=pytest.mark.slow), "restored"])
 def test_a_file_starts_its_task_once_in_any_release_and_home(here: Site, how: str) -> None:
     def arrive(name: str) -> None:
         (here.home / "modules/depot/data/inbox" / f"{how}-{name}.txt").write_text(f"{how} {name}\n")

@@ -173,7 +173,7 @@ def platform(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Upgraded]:
         assert max(late - early for early, late in itertools.pairwise(times)) < PAUSE_S_MAX
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_version_that_does_not_start_is_never_used(platform: Upgraded) -> None:
     system = platform.boot()["system"]["pid"]
     raises = versions.broken(platform.new, "0.3.0", 'raise ImportError("no module named tomorrow")')
@@ -250,7 +250,7 @@ def _events(platform: Upgraded, kind: str) -> list[dict[str, Any]]:
     return [event for event in map(json.loads, lines) if event["kind"] == kind]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_plan_changes_nothing(platform: Upgraded) -> None:
     platform.use_new()
     before = platform.here.hw("history", "headworks").good().out
@@ -259,7 +259,7 @@ def test_a_plan_changes_nothing(platform: Upgraded) -> None:
     assert platform.here.hw("history", "headworks").good().out == before
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_trial_can_be_ended_manually(platform: Upgraded) -> None:
     platform.use_new()
     platform.upgrade(versions.broken(platform.new, "0.2.2", ""), "-d").good()
@@ -273,7 +273,7 @@ def test_a_trial_can_be_ended_manually(platform: Upgraded) -> None:
     assert newest["state"] == "rolled back" and newest["reason"].startswith("rolled back by ")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_another_installation_does_not_change_the_version(platform: Upgraded) -> None:
     platform.use_new()
     here, system = platform.here, platform.boot()["system"]["pid"]
@@ -308,7 +308,7 @@ def test_a_newer_version_can_be_rolled_back_manually(platform: Upgraded) -> None
         assert done.code == 1 and f"its format is {FORMAT}, this version knows 1" in done.err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_full_disk_keeps_the_version(platform: Upgraded) -> None:
     with site() as here, mounted(here.home, "size=30m,mode=700"):
         here.up()
@@ -322,7 +322,7 @@ def test_a_full_disk_keeps_the_version(platform: Upgraded) -> None:
             here.hw("down").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_without_a_network_a_version_cannot_be_found(platform: Upgraded) -> None:
     done = platform.upgrade("9.9.9")
     assert done.code == 1 and "cannot install 9.9.9" in done.err and "nothing was changed" in done.err

@@ -86,7 +86,7 @@ def test_a_stage_that_waits_for_its_plugin_starts_when_it_is_added() -> None:
         here.until("late", "ready")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_running_stage_gets_a_new_version(here: Site) -> None:
     here.until("decode", "ready")
     (added,) = add(here, "tank_plugins", "2.0", PLUGIN).good().json["plugins"]
@@ -97,7 +97,7 @@ def test_a_running_stage_gets_a_new_version(here: Site) -> None:
     assert here.hw("plugin", "ls", "--json").json["plugins"][0]["digest"] != added["digest"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("about", "told"),
     [

@@ -48,7 +48,7 @@ def move_home(here: Site) -> None:
     here.hw("up", "-d")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_move_rebuilds_all_kept_releases_with_their_network_settings(here: Site) -> None:
     for release in "12":
         deploy(here, release, f'test -e "$SSL_CERT_FILE" # {release}', SSL_CERT_FILE=__file__)
@@ -60,7 +60,7 @@ def test_a_move_rebuilds_all_kept_releases_with_their_network_settings(here: Sit
     assert here.until("till", "ready")["version"] == "1"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_failed_rebuild_is_reported_with_the_command_that_repairs_it(here: Site) -> None:
     for release in "12":
         deploy(here, release, f'test "$TOKEN" # {release}', TOKEN="x")
@@ -91,7 +91,7 @@ def test_a_new_system_python_causes_a_rebuild(here: Site) -> None:
     assert here.hw("logs", "shop/till").out.count("from ") == 2, "one start for each build"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_files_of_programs_survive_repeated_and_killed_rebuilds(here: Site) -> None:
     deploy(here, "1", 'test -z "$HANG" || { touch hanging; sleep 86400; }')
     directory, pid = here.home / "modules/shop/version/1", here.units()["till"]["pid"]
@@ -108,7 +108,7 @@ def test_files_of_programs_survive_repeated_and_killed_rebuilds(here: Site) -> N
     assert (directory / "orders").read_text() == "apples" and here.until("till", "ready")["pid"] != pid
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_newly_shared_path_restarts_units_and_keeps_its_files(here: Site) -> None:
     deploy(here, "1")
     app, pid = AppFolder(here.home, "shop"), here.units()["till"]["pid"]
@@ -126,7 +126,7 @@ def save_by_rename(path: Path, text: str) -> None:
     path.with_name("new").rename(path)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_shared_file_that_is_saved_by_rename_follows_the_current_release(here: Site) -> None:
     app, settings = AppFolder(here.home, "shop"), "shared: [flows.json]\nkeep: 2"
     deploy(here, "1", "# 1", settings)
@@ -147,7 +147,7 @@ def test_a_shared_file_that_is_saved_by_rename_follows_the_current_release(here:
     assert (app.versions / "3/flows.json").read_text() == "diverged" and not (app.versions / "4").exists()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_shared_directory_of_the_source_needs_no_slash(here: Site) -> None:
     (here.root / "shop/uploads").mkdir(parents=True)
     (here.root / "shop/uploads/.gitkeep").touch()

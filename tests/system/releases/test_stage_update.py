@@ -73,8 +73,7 @@ def replace_broker(here: Site, *command: str) -> str:
     return messages
 
 
-@pytest.mark.nightly
-@pytest.mark.long
+@pytest.mark.slow
 def test_stages_update_and_roll_back_without_a_lost_or_duplicated_record(tmp_path: Path) -> None:
     if not versions.earlier(tmp_path / "earlier", RELEASE):
         pytest.skip("a shallow clone does not have the earlier commit")

@@ -98,7 +98,7 @@ def test_a_viewer_gets_no_secrets_or_files(team: Team) -> None:
     assert viewer.hw("--home", f"ssh://{team.destination}{team.site.root}", "ps").code == 8
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_remote_commands_run_queries_and_read_local_files(team: Team) -> None:
     viewer = team.member("quinn", "viewer")
     team.admin.write("../in.csv", "n\n1\n2\n")
@@ -110,7 +110,7 @@ def test_remote_commands_run_queries_and_read_local_files(team: Team) -> None:
     assert "secrets/key" in team.admin.run("sh", "-c", f"{HW} backup - | tar t").good().out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_terminal_is_interactive_and_restored(team: Team) -> None:
     terminal = Terminal(team.site, "exec", "pump", "--", "sh", **team.admin.env)
     terminal.type("stty size\r")
@@ -129,7 +129,7 @@ def test_a_terminal_is_interactive_and_restored(team: Team) -> None:
     assert (team.site.home / "secrets/typed").read_text().strip() == "typed-value"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_lost_connection_ends_the_command_without_sending_eof(team: Team) -> None:
     with team.admin.following("exec", "pump", "--", "sh", "-c", "echo $$; cat; touch ../complete") as command:
         pid = int(command.stdout.readline())
@@ -137,7 +137,7 @@ def test_a_lost_connection_ends_the_command_without_sending_eof(team: Team) -> N
     assert not (team.site.root / "complete").exists()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_console_is_forwarded(team: Team) -> None:
     with team.member("rita", "responder").following("console") as console:
         url = console.stdout.readline().partition("#")[0]
@@ -152,7 +152,7 @@ def failures(laptop: Laptop, commands: str) -> dict[str, str]:
     return {line: result.err for line, result in results.items() if result.code not in (0, 3)}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_api_permits_the_commands_of_each_role(team: Team) -> None:
     viewing = (
         "ps, why pump, status, events, requests, releases main, app ls, health, next, topic ls, topic lag, values ls, "
@@ -165,7 +165,7 @@ def test_the_api_permits_the_commands_of_each_role(team: Team) -> None:
     assert failures(team.member("val", "viewer"), viewing) | failures(team.member("olga", "operator"), operating) == {}
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_deployers_share_one_app(team: Team) -> None:
     bea, bob = (team.member(name, "deployer", "blog") for name in ("bea", "bob"))
     team.admin.hw("git-remote", "blog").good()
@@ -200,7 +200,7 @@ def test_deployers_share_one_app(team: Team) -> None:
     bob.hw("deploy", ".", "--overwrite").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_rollback_and_restore_keep_the_files_of_units() -> None:
     with remote_team() as team:
         ann, server = team.admin, team.site.home / "config"
@@ -229,7 +229,7 @@ def test_rollback_and_restore_keep_the_files_of_units() -> None:
         assert (server / "new.sh").read_text() == PUMP
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_platform_is_created_stopped_and_started_remotely() -> None:
     with remote_team() as team:
         ann = team.admin
@@ -250,7 +250,7 @@ def test_a_platform_is_created_stopped_and_started_remotely() -> None:
         assert "change  pump.sh" in ann.hw("up", ".", "--wait").good().err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_declaring_an_existing_topic_is_marked_or_refused(team: Team) -> None:
     ann, dev = team.admin, team.member("tom", "deployer", "till")
     ann.write("platform.yaml", PLATFORM.replace("readings: {}", "readings: {}, old: {retention: 30d}"))
@@ -271,7 +271,7 @@ def test_declaring_an_existing_topic_is_marked_or_refused(team: Team) -> None:
     dev.hw("deploy", ".").good()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_server_without_the_upload_record_detects_conflicts(team: Team) -> None:
     una, uli = (team.member(name, "deployer", "wiki") for name in ("una", "uli"))
     una.write("app.yaml", APP % ("wiki", "one"))
@@ -295,7 +295,7 @@ def test_a_server_without_the_upload_record_detects_conflicts(team: Team) -> Non
         assert slow.wait() == 7 and "during the build" in slow.stderr.read()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_reverts_rollbacks_and_topics_are_protected_on_every_server() -> None:
     with remote_team() as team, site() as second:
         first, ann = team.site, team.admin

@@ -6,7 +6,7 @@ import pytest
 
 from support.remote_team import remote_team
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 PLATFORM = "platform: test\ntopics: {raw: {}}\ntasks: {job: {command: [echo], env: {DB: '${secret:db}'}}}\n"
 APP = "app: shop\ntasks: {job: {command: [echo, %s]}}\n"
 

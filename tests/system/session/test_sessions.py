@@ -126,7 +126,7 @@ def is_open(session: Session, do: str) -> bool:
     return any((request["status"], request["do"]) == ("open", do) for request in requests)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_session_supports_completion_history_and_ctrl_c(here: Site) -> None:
     session = Session(here)
     try:
@@ -146,7 +146,7 @@ def test_the_session_supports_completion_history_and_ctrl_c(here: Site) -> None:
         session.close()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_wait_for_a_timer_is_shown_and_can_be_interrupted(here: Site) -> None:
     session = Session(here)
     try:
@@ -195,7 +195,7 @@ def test_published_data_is_public_and_other_data_is_owner_only(here: Site) -> No
         bob.close()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_requests_to_one_session_never_overlap(here: Site) -> None:
     diary = here.root / "turns"
     turn = f"! echo begin >> {diary}; sleep 0.02; echo end >> {diary}"
@@ -205,7 +205,7 @@ def test_requests_to_one_session_never_overlap(here: Site) -> None:
     assert len(words) > 24 and words == (["begin", "end"] * len(words))[: len(words)]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_request_cycle_is_broken(here: Site) -> None:
     lines = ["on hello done: run hello", "run hello"]
     terminal = Terminal(here, "session", *[word for line in lines for word in ("-c", line)], "--for", "300s")
@@ -227,7 +227,7 @@ def test_a_request_cycle_is_broken(here: Site) -> None:
         assert above is None or member["ancestors"][:2] == [above["id"], *above["ancestors"]][:2]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_task_that_requests_itself_is_cut_off(here: Site) -> None:
     client = Client(here.home)
     first = client.call("POST", "/v1/requests", {"verb": "run", "targets": ["again"], "ttl": 3})
@@ -243,7 +243,7 @@ def test_a_task_that_requests_itself_is_cut_off(here: Site) -> None:
     assert [request["ttl"] for request in wait_for(chain, "the cut")] == [3, 2, 1, 0, -1]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_each_view_shows_its_topic_and_offset(here: Site) -> None:
     def offsets() -> bool:
         views = json.loads((here.home / "runtime/metadata/system.json").read_text())["views"]
@@ -256,7 +256,7 @@ def test_each_view_shows_its_topic_and_offset(here: Site) -> None:
     wait_for(offsets, "the views to be described")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_status_shows_the_platform_context_server_and_units(here: Site) -> None:
     here.hw("run", "cook").good()
     answer = here.hw("status", "--json").json
@@ -266,7 +266,7 @@ def test_status_shows_the_platform_context_server_and_units(here: Site) -> None:
     assert all(word in text for word in ("test", "runtime/system/sock", "recipes", "4 instances"))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_history_and_requests_are_archived_and_restored(here: Site) -> None:
     here.hw("restart", "web").good()
     before = here.hw("requests", "--all", "-o", "name").out.split()
@@ -281,7 +281,7 @@ def test_history_and_requests_are_archived_and_restored(here: Site) -> None:
     assert wrong.code == 4 and "no such archive" in wrong.err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_killed_session_marks_its_current_request_and_runs_the_queued_ones(here: Site) -> None:
     session = Session(here)
     try:
@@ -302,7 +302,7 @@ def test_a_killed_session_marks_its_current_request_and_runs_the_queued_ones(her
         session.close()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_quoted_value_with_spaces_is_one_argument(here: Site) -> None:
     failed = here.hw("session", "-c", "n = Pale Ale", "-c", "store put /user/beer $n")
     assert failed.code == 2 and '`$n` expands to 2 arguments; use `"$n"` to pass one' in failed.err

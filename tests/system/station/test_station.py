@@ -42,7 +42,7 @@ def test_the_station_collects_reports_and_raises_its_alarm(station: Site) -> Non
     assert "hw console" in station.hw("up", ".", "-d").good().err
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_averages_are_buffered_for_the_cluster_and_arrive_once(station: Site) -> None:
     """With windows of a second, so that the test need not wait for a minute."""
     text = (station.folder / "platform.yaml").read_text()
@@ -60,7 +60,7 @@ def test_averages_are_buffered_for_the_cluster_and_arrive_once(station: Site) ->
     assert station.hw("topic", "tail", "minutes", "-n", "999", "--raw").out.startswith(arrived)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_classic_station_records_and_reports() -> None:
     with site() as test_site:
         directory = test_site.folder / "classic"

@@ -31,7 +31,7 @@ def own_processes(platform: Platform) -> list[int]:
 
 @pytest.mark.alone
 @pytest.mark.timeout(300)
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_idle_platform_wakes_up_about_once_a_second_at_most() -> None:
     with running() as platform:
         platform.apply(*[service(f"idle-{number}", ["sleep", "1000"]) for number in range(5)])

@@ -159,7 +159,7 @@ def test_a_broker_that_cannot_list_readers_is_queried_only_for_known_and_new_gro
         assert sorted(lag.group for lag in known.lags(client, {"calm"})) == sorted(asked) == ["calm-0", "calm-new"]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.alone
 def test_pages_of_ten_thousand_groups_take_much_less_than_a_request_for_each() -> None:
     with running() as platform:
@@ -199,7 +199,7 @@ def test_a_page_queries_only_its_own_groups_unless_sorted_by_lag(platform: Platf
 
 
 @pytest.mark.parametrize(
-    ("count", "size"), [(40_000, 2000), pytest.param(1_000_000, 100, marks=pytest.mark.nightly)], ids=["40k", "1M"]
+    ("count", "size"), [(40_000, 2000), pytest.param(1_000_000, 100, marks=pytest.mark.slow)], ids=["40k", "1M"]
 )
 def test_a_large_search_is_paginated_and_buffers_few_records(platform: Platform, count: int, size: int) -> None:
     """Only the older half matches, far from the start of the search."""

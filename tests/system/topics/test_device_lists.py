@@ -67,7 +67,7 @@ def test_a_list_is_polled_edited_and_monitored() -> None:
         wait_for(lambda: 'cause="skipped_polls"' in here.hw("metrics").out)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_list_in_an_app_follows_deployments_and_rollbacks() -> None:
     with modbus_fleet(1) as fleet, site() as here:
         here.up()

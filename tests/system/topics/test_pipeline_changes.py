@@ -83,7 +83,7 @@ def test_a_replay_rewrites_whole_windows(here: Site) -> None:
     wait_for(lambda: query("select n from sums order by time")[:2] == [0, 260], "the replayed window")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_app_is_tested_with_and_without_a_platform(here: Site) -> None:
     with site() as laptop:
         (laptop.folder / "app.yaml").write_text(APP)

@@ -22,7 +22,6 @@ from support.recipes import service_site
 from support.shipped_recipes import declare
 from support.waiting import wait_for
 
-pytestmark = pytest.mark.long
 PLATFORM = """
 topics: {raw: {partitions: 2}, plant.odd: {}, empty: {}, few: {}, plain: {}, quoted: {}}
 stages:

@@ -146,7 +146,7 @@ def test_limit_and_time_conditions_narrow_the_scan(here: Site, client: KafkaClie
     assert query(here, f"{recent} and late")[0] == [(0,)]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_external_cluster_gives_the_same_chunks_each_time(here: Site, client: KafkaClient) -> None:
     client.create_topic("external", 3, {})
     values = [b"%d" % n for n in range(3 * BATCH)]

@@ -83,7 +83,7 @@ def test_a_position_cannot_be_deleted_and_its_loss_is_an_incident() -> None:
         assert test_site.hw("status").code == 3
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_program_reports_what_it_missed_in_an_external_cluster(tmp_path: Path) -> None:
     """The cluster is an embedded broker that knows nothing of the platform."""
     command = json.dumps([sys.executable, "-c", READ_ONE])
@@ -164,7 +164,7 @@ def test_another_user_is_kept_out_of_a_new_platform() -> None:
         assert as_nobody(visible) == [[], []]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_mqtt_stage_keeps_its_queue_when_its_target_changes() -> None:
     with service_site() as test_site:
         platform = declare("mosquitto", port=free_port()) + '\nstages: {sensors: {from: "service:server/a/#", to: TO}}'

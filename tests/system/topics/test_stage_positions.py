@@ -84,7 +84,7 @@ def test_a_restored_chain_reports_its_duplicates(tmp_path: Path) -> None:
         assert machine.hw("stage", "replay", "load", "--json").good().json["positions"][0]["from"] >= 3
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_an_uplink_survives_a_restore_and_waits_while_its_node_has_no_cluster() -> None:
     with machines("first", "edge") as (first, edge):
 
@@ -123,7 +123,7 @@ def test_an_uplink_survives_a_restore_and_waits_while_its_node_has_no_cluster() 
         assert "readings" not in edge.hw("topic", "ls").good().out
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_moving_stage_keeps_its_position_and_each_node_has_one_for_its_own_table(tmp_path: Path) -> None:
     target = tmp_path / "central.db"
     with machines("first", "edge") as (first, edge), postgresql() as server:

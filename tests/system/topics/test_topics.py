@@ -71,7 +71,6 @@ def broker_pid(place: Site) -> int:
     return int((place.home / "runtime/broker/pid").read_text().split()[0])
 
 
-@pytest.mark.long
 def test_declared_topics_are_created(here: Site) -> None:
     wait_for(lambda: partitions(here).get("recipes") == 1, "the topics")
     assert partitions(here)["levels"] == 2

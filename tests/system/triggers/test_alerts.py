@@ -36,7 +36,6 @@ def test_a_retry_skips_recipients_who_already_have_the_alert() -> None:
         assert len(server.mails[1].to) == 3
 
 
-@pytest.mark.long
 def test_one_cause_sends_one_alert_and_a_planned_restart_sends_none() -> None:
     with running() as platform, http_server() as server:
         needs_db = {"main/db": "ready"}
@@ -84,7 +83,7 @@ def test_one_cause_sends_one_alert_and_a_planned_restart_sends_none() -> None:
         assert platform.get("/v1/alerts")["alerts"] == []
 
 
-@pytest.mark.parametrize("limit_s", [20.0, pytest.param(1.0, marks=[pytest.mark.nightly, pytest.mark.alone])])
+@pytest.mark.parametrize("limit_s", [20.0, pytest.param(1.0, marks=[pytest.mark.slow, pytest.mark.alone])])
 def test_the_message_of_a_failing_script_is_in_state_and_alert_at_once(limit_s: float) -> None:
     """With the default settings, under which other problems wait for 30 s."""
     with running() as platform, http_server() as server:

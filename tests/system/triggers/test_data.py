@@ -41,7 +41,6 @@ def _told(diary: Path) -> list[int]:
     return [json.loads(line)["value"]["number"] for line in diary.read_text().splitlines()] if diary.exists() else []
 
 
-@pytest.mark.long
 def test_each_matching_record_is_in_exactly_one_run_across_kills(platform: Platform) -> None:
     diary, failpoint = platform.home / "diary", platform.home / "runtime/system/die_at"
     trigger = Data(topic="raw", key="pump-*", where="value.hot")

@@ -42,7 +42,7 @@ def _deaths(platform: Platform) -> None:
         wait_for(lambda: not failpoint.exists(), "the death")  # the file is removed when it takes effect
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_each_scheduled_time_is_recorded_once_and_never_runs_twice_under_any_policy() -> None:
     rules = get_args(Overlap)
     with running() as platform:

@@ -274,7 +274,7 @@ def test_a_refused_client_that_stays_connected_holds_no_slot(tmp_path: Path, mon
         assert status(refused.enter_context(port.browser(1))) == 204
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_one_address_cannot_take_all_connections(port: Port) -> None:
     with ExitStack() as many:
         port.browsers([3] * front.CLIENT_CONNECTIONS_MAX, many)
@@ -283,7 +283,7 @@ def test_one_address_cannot_take_all_connections(port: Port) -> None:
         assert status(many.enter_context(port.browser(4))) == 204 and port.serves_nodes_and_ssh()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_programs_of_a_node_leave_room_for_its_platform(tmp_path: Path) -> None:
     """All come from one address, and the other node counts them together."""
     with from_another_node(tmp_path) as (database, there, port), ExitStack() as many:
@@ -295,7 +295,7 @@ def test_the_programs_of_a_node_leave_room_for_its_platform(tmp_path: Path) -> N
         assert port.serves_nodes_and_ssh()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_thousands_of_slow_clients_block_no_others_and_are_disconnected(port: Port) -> None:
     """Each client trickles a partial request. The nightly run uses 10,000."""
     with ExitStack() as many:

@@ -132,7 +132,6 @@ def test_a_request_is_served_by_the_old_or_the_new_process(tmp_path: Path) -> No
     asyncio.run(scenario())
 
 
-@pytest.mark.long
 def test_disconnecting_a_caller_spares_its_later_connections(tmp_path: Path) -> None:
     """A node that was removed may have joined again by then."""
 
