@@ -172,7 +172,7 @@ def load_app(directory: Path, around: PlatformContext, checks: Checks) -> Loaded
     units = {full: movable.unit(unit) for full, unit in spec.units.items()}
     topics = {path: movable.topic(topic) for path, topic in spec.topics.items() if path not in existing_topics}
     files = tuple(os.path.relpath(path, directory) for path in sources.files)
-    app_spec = PlatformSpec(around.platform.name, units, topics=topics)
+    app_spec = PlatformSpec(around.platform.name, units, topics=topics, edition=loaded.settings.version)
     return LoadedApp(
         app_spec,
         loaded.settings,

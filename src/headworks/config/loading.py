@@ -214,6 +214,7 @@ class Loading:
         self.platform = text_of(self.main.get("platform"))
         self.trees: dict[str, MappingNode] = {}
         self.calendars: dict[str, NamedCalendars] = {}  # calendars and blackouts, by app
+        self.editions: dict[str, int] = {}  # the `version` of each app
         self.constants: dict[str, str] = {}  # additional built-in variables
         self.binder = Binder({})
         self.expansions: dict[str, Expansion] = {}  # by the name of the unit with `use:`
@@ -281,6 +282,7 @@ class Loading:
         spec = msgspec.structs.replace(spec, console=console, disk_limit_bytes=self.disk_limit, zone=self.zone)
         spec = msgspec.structs.replace(spec, apps_directory=self.apps_directory, broker=self.broker, pools=self.pools)
         spec = msgspec.structs.replace(spec, outbound=self.outbound, dashboards=self.dashboards)
+        spec = msgspec.structs.replace(spec, edition=self.editions[MAIN])
         spec = msgspec.structs.replace(spec, digest=config_digest(spec))
         warnings = tuple(sorted(self.report.warnings))
         return Loaded(
@@ -334,8 +336,10 @@ class Loading:
                 rest.entries.pop(key, None)
         model: type[ConfigFile] = Platform if app.name == MAIN else Application
         settings, invalid = validate_section(model, rest, context)
+        self.editions[app.name] = edition = settings.version
+        location = app.tree.location
         declared = Declared(
-            app.name, "", "service", app.tree.location, rest, Service.defaults(), invalid, "UTC", context
+            app.name, "", "service", location, rest, Service.defaults(), invalid, "UTC", context, edition=edition
         )
         if isinstance(settings, Platform):
             if settings.platform is None and "platform" not in invalid:
@@ -462,9 +466,8 @@ class Loading:
         if section == "stages":
             _note_literal_passwords(unit.only(["from", "to", "lookup"]), self.report)
         settings, invalid = validate_section(model, unit, context)
-        declared = Declared(
-            app.name, name, kind, location, unit, settings, invalid, zone, context, self.calendars[app.name]
-        )
+        calendars, edition = self.calendars[app.name], self.editions[app.name]
+        declared = Declared(app.name, name, kind, location, unit, settings, invalid, zone, context, calendars, edition)
         declared, unit_bindings = self.binder.bind(declared)
         self.units.setdefault(declared.full_name, (declared, self.binder.apply(self.built(declared), unit_bindings)))
         self.rule_stages += stages_of_triggers(declared)

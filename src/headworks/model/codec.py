@@ -64,6 +64,8 @@ class AppliedConfig(msgspec.Struct, frozen=True):
     pools: dict[str, int] = {}
     outbound: OutboundSettings = OutboundSettings()
     dashboards: tuple[DashboardSpec, ...] = ()
+    zone: str = "UTC"
+    edition: int = 1
 
 
 def _platform_settings(source: AppliedConfig | PlatformSpec) -> dict[str, Any]:

@@ -104,6 +104,8 @@ def _sections(spec: PlatformSpec) -> list[Any]:
     values = {name: getattr(spec, name) for name, default in rules.if_set if getattr(spec, name) != default}
     if spec.pools:
         values["pools"] = sorted(spec.pools.items())
+    if spec.edition > 1:  # queries use the zone, even if no unit does
+        values["zone"] = spec.zone
     sections = [_configured(values.pop(name)) for name in _UNNAMED_SECTIONS if name in values]
     sections += [{key: _configured(values.pop(name))} for name, key in _NAMED_SECTIONS.items() if name in values]
     if values:

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from headworks.model.specs import PlatformSpec, UnitSpec
     from headworks.model.state import State
 
-FORMATS = {"0.1.0": 3, "0.2.0": 4, "0.3.0": 5, "0.4.0": 6}  # the highest that each version reads, including the next
+# The highest format that each version reads, including the next version
+FORMATS = {"0.1.0": 3, "0.2.0": 4, "0.3.0": 5, "0.4.0": 6, "0.5.0": 7}
 FORMAT = FORMATS["0.1.0"]
 LATEST_FORMAT = max(FORMATS.values())
 CHUNKED_FORMAT = 2  # the first format with chunked entries of any size

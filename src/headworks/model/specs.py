@@ -349,6 +349,8 @@ class TopicSchema(msgspec.Struct, frozen=True):
     violation: Literal["refuse", "dead-letter"] = "refuse"
     # by older version: SQL that converts its records to the next version
     convert: Annotated[dict[str, str], Since("0.1.0", restarts=False, ignorable=False)] = {}
+    # the `version` of the file that declares the converters; 1 without any
+    edition: Annotated[int, Since("0.5.0", restarts=False, ignorable=False)] = 1
 
 
 DEFAULT_RETENTION_S = 7 * 86400.0
@@ -501,6 +503,8 @@ class PlatformSpec(msgspec.Struct, frozen=True):
     zone: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = "UTC"
     outbound: Annotated[OutboundSettings, Since("0.4.0", restarts=False, ignorable=False)] = OutboundSettings()
     dashboards: Annotated[tuple[DashboardSpec, ...], Since("0.4.0", restarts=False, ignorable=True)] = ()
+    # the `version` of platform.yaml or, in a release, of app.yaml
+    edition: Annotated[int, Since("0.5.0", restarts=False, ignorable=False)] = 1
 
     def service_of(self, unit: UnitSpec) -> UnitSpec | None:
         """The main unit of the recipe that defines this unit. Companions are named `SERVICE-SUFFIX`."""

@@ -75,6 +75,7 @@ class StageSpec(msgspec.Struct, frozen=True):
     devices: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
     tags: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
     units: Annotated[dict[str, str], Since("0.4.0", restarts=True, ignorable=True)] = {}  # of measurement, by field
+    edition: Annotated[int, Since("0.5.0", restarts=False, ignorable=False)] = 1  # the `version` of its file
 
     @property
     def addresses(self) -> tuple[str, ...]:

@@ -72,6 +72,7 @@ class Declared(Struct, frozen=True):
     zone: str
     context: ValidationContext
     calendars: NamedCalendars = field(default_factory=NamedCalendars)  # calendars and blackouts that triggers may name
+    edition: int = 1  # the `version` of its file
 
     @property
     def full_name(self) -> str:

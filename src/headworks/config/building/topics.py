@@ -146,6 +146,8 @@ def _schema(declared: Declared, name: str, settings: RecordSchema, home: str | N
     spec = TopicSchema(text, str(schema.get("version", "1.0")), settings.compatibility, settings.violation)
     history = None if home is None else Path(home, Layout.TOPIC_SCHEMAS, name)
     spec = replace(spec, convert=build_converters(declared, name, settings.convert, spec, history))
+    if spec.convert:
+        spec = replace(spec, edition=declared.edition)
     if history is not None and settings.compatibility != "none":
         _check_history(declared, path, spec, schema, history)
     return spec

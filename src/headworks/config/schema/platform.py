@@ -117,7 +117,10 @@ def as_machine_health(value: Any) -> Any:
 class ConfigFile(Section):
     """Keys that are valid in both platform and app files."""
 
-    version: Annotated[Literal[1], typed] = Field(default=1, description="Version of the file format. Must be 1.")
+    version: Annotated[Literal[1, 2], typed] = Field(
+        default=1,
+        description="The [file version](file-versions.md), which selects the defaults. Use 2, which requires 0.5.0.",
+    )
     include: Annotated[list[Text], one_or_many] = Field(
         default=[],
         description="Files to include, as paths or glob patterns such as `units/*.yaml`. The including file takes "
