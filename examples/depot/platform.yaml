@@ -1,3 +1,3 @@
 # The depot's platform. Deploy its app by running `hw deploy app` in this directory.
-version: 1
+version: 2
 platform: depot

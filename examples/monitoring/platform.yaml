@@ -1,5 +1,5 @@
 # Exports metrics for Prometheus. Copy the `metrics` service into your own platform.
-version: 1
+version: 2
 platform: monitoring
 
 services:

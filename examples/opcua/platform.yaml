@@ -1,6 +1,6 @@
 # Collects readings from an OPC UA server. See README.md.
 
-version: 1
+version: 2
 platform: opcua
 
 vars:

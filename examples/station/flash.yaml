@@ -1,5 +1,5 @@
 # Fewer disk writes, for a station on an SD card: `hw up . -f flash.yaml`.
 # A crash or power cut can then lose the last ten seconds of readings.
 
-version: 1
+version: 2
 commit_interval: 10s

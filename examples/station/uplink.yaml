@@ -1,7 +1,7 @@
 # Forwards the per-minute averages to an external Kafka cluster: `hw up . -f uplink.yaml`.
 # Set your cluster's address below. The client is in the extra `kafka`.
 
-version: 1
+version: 2
 
 vars:
   central: 127.0.0.1:9092

@@ -1,5 +1,5 @@
 # An app split across several directories. `hw test .` runs the tests of all its units.
-version: 1
+version: 2
 app: depot
 include: [model/*.yaml, processes/*.yaml]
 shared: [inbox/]                          # persists across releases

@@ -32,7 +32,7 @@ FIRST = f"""\
 # After editing this file, preview the changes with `hw plan` and apply them with `hw apply`.
 # `hw explain services` describes the keys.
 
-version: 1                  # file format version
+version: 2                  # file format version
 platform: NAME
 shared_topics: []           # topics that other users of this machine may read and write
 

@@ -35,7 +35,7 @@ def text_of(content: Mapping[str, Any], comments: Sequence[str], remarks: Sequen
             ]
     settings = {key: value for key, value in content.items() if not isinstance(value, dict)}
     head = ["".join(char if char.isprintable() else "?" for char in line) for line in head]
-    parts = [[f"# {line}" for line in head], ["version: 1", *(_lines(settings, ""))]]
+    parts = [[f"# {line}" for line in head], ["version: 2", *(_lines(settings, ""))]]
     parts += [[f"{key}:", *_lines(value, "  ")] for key, value in content.items() if value and key not in settings]
     return "\n".join("\n".join([*lines, ""]) for lines in parts)
 

@@ -190,7 +190,7 @@ def _layer(visit: _Visit, file: str, named_at: Location, ancestors: tuple[str, .
             report.add(
                 Location(file, 1),
                 "the file must be a map of `key: value` pairs",
-                "begin with `version: 1` and `platform: NAME`",
+                "begin with `version: 2` and `platform: NAME`",
             )
         return
     app = node.get("app")
