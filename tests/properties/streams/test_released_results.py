@@ -22,8 +22,8 @@ from support.differential.stages import STAGES, Pair, Stage
 from support.platform_versions import ROOT
 from support.sizes import FIRST_SEED, RELEASED_RESULT_INPUTS
 
-RELEASES = {"0.1.0": "4fed950a", "0.2.0": "bd649225", "0.3.0": "d0bffccb"}
-NEXT = "0.4.0"
+RELEASES = {"0.1.0": "4fed950a", "0.2.0": "bd649225", "0.3.0": "d0bffccb", "0.4.0": "c3be34bd"}
+NEXT = "0.5.0"
 VERSIONS = [*RELEASES, NEXT]
 
 
@@ -82,9 +82,15 @@ def test_every_difference_from_a_release_is_listed(tmp_path: Path) -> None:
 def test_a_changed_result_is_a_correction_only_if_it_is_right() -> None:
     stage = next(stage for stage in STAGES if stage.sql == "select a < b as result from records")
     right, wrong = [{"result": True}], [{"result": False}]
-    assert not unlisted_difference(stage, [("08", "17")], {"0.2.0": right, "0.3.0": wrong, NEXT: right})
-    assert unlisted_difference(stage, [("08", "17")], {"0.2.0": right, "0.3.0": wrong, NEXT: wrong})
-    assert unlisted_difference(stage, [("08", "17")], {"0.2.0": right, "0.3.0": right, NEXT: wrong})
+
+    def unlisted(*outcomes: list[Any]) -> str:
+        history = dict(zip(("0.2.0", "0.3.0", "0.4.0", NEXT), outcomes, strict=True))
+        return unlisted_difference(stage, [("08", "17")], history)
+
+    assert not unlisted(right, wrong, right, right)
+    assert unlisted(right, wrong, wrong, wrong)
+    assert unlisted(right, right, wrong, wrong)
+    assert unlisted(right, wrong, right, wrong)
 
 
 def test_the_manual_lists_every_permitted_change() -> None:

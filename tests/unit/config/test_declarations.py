@@ -25,7 +25,7 @@ from headworks.model.specs import Logs, PlatformSpec, UnitSpec
 from support import offer
 from support.spec_fields import Chain, field_paths
 
-RELEASES = {PREVIEW: "423e72b", "0.1.0": "4fed950a", "0.2.0": "bd649225", "0.3.0": "d0bffccb"}
+RELEASES = {PREVIEW: "423e72b", "0.1.0": "4fed950a", "0.2.0": "bd649225", "0.3.0": "d0bffccb", "0.4.0": "c3be34bd"}
 NEXT = max(FORMATS, key=version_key)
 UNMARKED_KEYS = "0.2.0"  # keys up to this version have no annotation
 FILES = {"platform.yaml": Platform, "app.yaml": Application}
