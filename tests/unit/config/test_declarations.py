@@ -127,7 +127,7 @@ def test_platform_settings_are_stored_with_the_same_defaults() -> None:
     def defaults(struct: type[msgspec.Struct], *omitted: str) -> dict:
         return {name: field.default for name, field in spec_fields(struct).items() if name not in omitted}
 
-    assert defaults(AppliedConfig, "name", "platform_start") == defaults(PlatformSpec, "name", "units", "zone")
+    assert defaults(AppliedConfig, "name", "platform_start") == defaults(PlatformSpec, "name", "units")
 
 
 def test_every_version_is_pinned_or_the_next() -> None:
