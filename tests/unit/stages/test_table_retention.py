@@ -11,7 +11,7 @@ import pytest
 from headworks.connectors.table import TARGETS, parse_address
 from headworks.foundation.timeline import timeline_of
 from headworks.stage.databases import table_retention
-from headworks.stage.databases.table_positions import POSITIONS
+from headworks.stage.databases.table_positions import POSITIONS, REPLICATED
 from headworks.stage.interface import Position
 from headworks.stage.positions.claims import Claim
 from headworks.stage.positions.table_slots import CLAIM
@@ -72,6 +72,12 @@ def test_a_table_that_the_user_created_is_left_alone():
             f"insert into {POSITIONS} (stage, partition, epoch, position, note) "
             f"values ('other', {CLAIM}, 0, 0, '{Claim(target='t').text}')",
             f"delete from {POSITIONS} where stage = 'other'",
+            "another stage",
+        ),
+        (
+            f"insert into {POSITIONS} (stage, partition, epoch, position, note) "
+            f"values ('replica', {REPLICATED}, 0, 0, 't')",
+            f"delete from {POSITIONS} where stage = 'replica'",
             "another stage",
         ),
         ("alter table t rename time to at", "alter table t rename at to time", "no column `time`"),
