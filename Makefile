@@ -1,7 +1,7 @@
 # For developers: see CONTRIBUTING.md.
 python := .venv/bin/python
 
-.PHONY: help environment check test fix bench sim endurance nightly coverage mutate dist release-check docs lock jmx clean
+.PHONY: help environment check test fix fix-js bench sim endurance nightly coverage mutate dist release-check docs lock jmx clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
@@ -15,7 +15,10 @@ check: environment  ## run lint, type checks and the fast stages (before every c
 test:  ## run `make check` plus one end-to-end journey per feature
 	@./test
 
-fix: environment  ## format the code and apply ruff's automatic fixes
+fix-js: environment  ## format new JavaScript and apply Biome's automatic fixes; needs Node.js
+	@PYTHONPATH=tests $(python) -m support.javascript
+
+fix: environment  ## format the Python code and apply ruff's automatic fixes
 	@.venv/bin/ruff check --fix src tests scripts examples benchmarks
 	@.venv/bin/ruff format src tests scripts examples benchmarks
 

@@ -1,4 +1,4 @@
-"""Fetches the servers and clients of `./test --all` into build/, so that no test waits for a download.
+"""Fetches the servers and clients of the gate and the shards into build/, so that no test waits for a download.
 
 Run as `python -m support.downloads`. A program that is missing here is fetched by the first test that uses it.
 """
@@ -13,7 +13,7 @@ from functools import partial
 
 import pytest
 
-from support import accessibility, apache, conda, foreign_clients, zookeeper
+from support import accessibility, apache, conda, foreign_clients, javascript, zookeeper
 from support.debian_programs import unpacked
 from support.shipped_recipes import service_of
 
@@ -39,7 +39,11 @@ SOURCES = {
         partial(conda.jars, "kafka"),
     ],
     "Maven Central": [apache.why_not],
-    "npm": [accessibility.axe_core, foreign_clients.fetch_kafkajs],
+    "npm": [
+        accessibility.axe_core,
+        foreign_clients.fetch_kafkajs,
+        *(partial(javascript.tool, name) for name in javascript.TOOLS),
+    ],
 }
 
 
