@@ -69,7 +69,7 @@ def parts(small: bool) -> dict[str, Part]:
         "wheel": install_wheel,
         "git": lambda: install(f"git+{ROOT.as_uri()}@{git('rev-parse', 'HEAD')}"),
         "artifacts": lambda: run(sys.executable, "-m", "pytest", "-v", "-rP", "tests/release"),
-        "suite": lambda: run(ROOT / ".ci/run", "--no-rerun"),
+        "suite": lambda: run(ROOT / "test", "--all", "--no-rerun", CI="true"),
         "endurance": lambda: run("make", "endurance", *(["SEEDS=2"] if small else [])),
         "vm": lambda: run(ROOT / "test", "vm", TEST_VM_REBOOT="1"),
         "windows": lambda: run(ROOT / "test", "windows"),

@@ -1,16 +1,12 @@
-"""Runs the test stages and prints the totals. Called by ./test.
+"""Runs the selected tests and prints the totals. Called by ./test.
 
 A stage is a directory of tests/. Similar stages share a pool of pytest workers, so that no CPU is idle while the last
 test of a stage finishes. The output of a pool goes to build/tests/<pool>.log and the terminal (see pytest_process.py).
-
-A quick run, the default, covers the fast stages and the journeys of tests/quick.txt. `--all` and `--nightly` run every
-stage; a stage named on the command line also runs in full.
-
-Three markers control scheduling. `alone` tests measure CPU time or change machine-wide state, so they run last, one at
-a time. Files with a `long` test start first. `nightly` tests run only with --nightly.
+`suite.py` selects the tests, and `budget.py` divides those outside the gate into shards.
 
 The exit status is 0 only if no test failed or hung, every pool ran a test and, with CI=true, every skipped test is
-listed in tests/skips.txt. With `--all`, a few end-to-end tests may pass in a rerun, and are then reported as flaky.
+listed in tests/skips.txt. In the gate, a shard or `--all`, a few end-to-end tests may pass in a rerun, and are then
+reported as flaky.
 """
 
 from __future__ import annotations
@@ -22,145 +18,53 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
-from cost_report import write_costs
+from budget import CORES, TABLE, Budget
+from cost_report import totals_by_file, write_costs
+from nightly import nightly_variables
 from pytest_process import OUT, PytestProcess
 from pytest_report import Result
-from quick import read_selection
+from suite import ON_REQUEST, STAGES, Pool, Selection, Stage, Suite
 
 ROOT = Path(__file__).resolve().parent.parent
-
-
-@dataclass(frozen=True, slots=True)
-class Pool:
-    """A pytest run with `processes` workers.
-
-    In an end-to-end pool, one worker runs all tests of a file, because they share a platform or a broker, and tests
-    marked `alone` follow.
-    """
-
-    name: str
-    processes: int = 1
-    is_end_to_end: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Stage:
-    """A directory of tests/.
-
-    With CI=true, the stage fails if fewer than `tests_min` tests run (about 85 % of its tests), which detects suites
-    that silently run nothing.
-    """
-
-    name: str
-    pool: Pool
-    tests_min: int = 0
-
-
-FAST = Pool("fast", processes=3)
-MODELS = Pool("models", processes=2)
-CONTRACTS = Pool("contracts", processes=6)  # they mostly wait for servers
-END_TO_END = Pool("end-to-end", processes=4, is_end_to_end=True)
-STAGES = (
-    Stage("tidy", FAST, 77),
-    Stage("unit", FAST, 3600),
-    Stage("stories", FAST, 382),
-    Stage("wire", FAST, 86),
-    Stage("properties", MODELS, 82),
-    Stage("simulation", MODELS, 35),
-    Stage("contracts", CONTRACTS, 383),
-    Stage("endurance", END_TO_END, 21),
-    Stage("docs", END_TO_END, 43),
-    Stage("clients", END_TO_END, 175),
-    Stage("faults", END_TO_END, 630),
-    Stage("system", END_TO_END, 850),
-)
-JOURNEYS = Stage("journeys", Pool("journeys", processes=4, is_end_to_end=True))  # a subset of the other stages
-VM = Stage("vm", Pool("vm"))  # needs an emulated machine, so it runs only when named
-WINDOWS = Stage("windows", Pool("windows"))  # needs Wine, so it runs only when named
-
-# Test sizes for --nightly (see tests/support/sizes.py).
-NIGHTLY = {
-    "HYPOTHESIS_PROFILE": "explore",
-    "SIMULATION_SEEDS": "70000",
-    "SIMULATED_MONTHS": "10500",
-    "LOG_KILLS": "2000",
-    "COMPACTED_KILLS": "300",
-    "POWER_CUTS": "40",
-    "REDO_CUTS": "10",
-    "ENDURANCE_SEEDS": "10",
-    "BROKER_KILLS": "2000",
-    "CHANNEL_KILLS": "1000",
-    "ETCD_KILLS": "300",
-    "BAD_RELEASES": "100",
-    "UPGRADE_BOOT_DEATHS": "100",
-    "NODE_FAULTS": "300",
-    "NODE_CLIENTS": "10000",
-    "NODE_ROUNDS": "400",
-    "STAGE_KILLS": "100",
-    "STAGE_CHANGES": "100",
-    "CHAIN_SEEDS": "10000",
-    "CHAIN_KILLS": "500",
-    "DIFFERENTIAL_SEEDS": "20",
-    "STAGE_REWIRINGS": "5",
-    "BOOT_SH_MACHINES": "10",
-    "STORE_KILLS": "300",
-    "STORE_INCREMENTS": "1000",
-    "STORE_NOTIFIED": "all",
-    "STORE_MOVES": "4000",
-    "ZOOKEEPER_CALLS": "400",
-    "ZOOKEEPER_MUTANTS_STEP": "1",
-    "MANY_UNITS": "10000",
-    "NONSENSE_ROUNDS": "500",
-    "REDIS_READINGS": "500000",
-    "RANDOM_CONFIGURATIONS": "200",
-    "KGO_TEST_RECORDS": "500000",
-    "KGO_TESTS": ".",
-    "LIBRDKAFKA_TESTS": "all",
-    "FOREIGN_TESTS_S": "7200",
-    "CONSOLE_BEHIND_NGINX": "1",
-    "CONSOLE_PICTURES": "1",
-    "PROGRAM_STARTS": "all",
-    "PYTEST_TIMEOUT": "14400",  # full-size tests exceed the default timeout
-}
 SILENCE_S_MAX = 3600  # for hangs that the timeout of a test cannot interrupt
 NIGHTLY_SILENCE_S_MAX = 18_000
 RERUNS_MAX = 3
-NIGHTLY_PROCESSES_MAX = 4  # nightly tests are CPU-bound
+NIGHTLY_PROCESSES_MAX = 4  # tests of full size are CPU-bound
 FAILURES_SHOWN = 20
-SEEDS_A_DAY = 100_000
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run the selected stages and return the exit status."""
-    options = parse(arguments)
+    """Run the selected tests and return the exit status."""
+    suite = Suite(ROOT, STAGES)
+    budget = Budget(suite)
+    options = parse(arguments, suite, budget)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # ignored in the background of a shell, and tests send it
-    targets = {stage: [f"tests/{stage.name}"] for stage in selected_stages(options)}
-    if options.quick or JOURNEYS in targets:
-        selection = read_selection(ROOT)
-        if selection.errors:
-            return summary(Result(problems=selection.errors))
-        for paths in targets.values() if options.quick else ():
-            paths.extend(f"--deselect={node_id}" for node_id in selection.deselected)
-        if JOURNEYS in targets:
-            targets[JOURNEYS] = selection.journeys
-    options.variables = night(options.small) if options.nightly else {}
+    selection = select(suite, budget, options)
+    if selection.errors:
+        return summary(Result(problems=selection.errors))
+    options.variables = nightly_variables(options.small) if options.nightly else {}
     options.variables["TEST_PATIENCE"] = str(options.patience)
+    options.variables["TEST_GATE"] = "1" if selection.is_reduced else ""
     total = Result()
     try:
-        if (options.all or options.nightly) and not options.stages:
+        if not (options.quick or options.paths or options.subject):
             download_programs()
-        for pool in dict.fromkeys(stage.pool for stage in targets):
-            total.add(run(pool, {stage: paths for stage, paths in targets.items() if stage.pool == pool}, options))
+        for pool, files in files_by_pool(budget.longest_first(selection)).items():
+            total.add(run(pool, files, selection, options))
     except KeyboardInterrupt:
         total.problems.append("interrupted")
     if total.costs:
         print(*write_costs(total.costs, ROOT / OUT / "costs.tsv"), sep="\n")
+    if options.record:
+        record_costs(budget, total, selection)
+    elif options.ci and not (options.paths or options.pytest):
+        total.problems += budget.overrun(totals_by_file(total.costs))
     if options.quick:
-        print("Quick run. ./test --all adds the slow stages and the tests that need root or other programs.")
+        print("Quick run. ./test --ci runs the gate, and ./test --all runs every test.")
     return summary(total)
 
 
@@ -178,50 +82,86 @@ def summary(total: Result) -> int:
     return 1 if total.failures or total.problems or not total.passed else 0
 
 
-def parse(arguments: Sequence[str]) -> argparse.Namespace:
+def parse(arguments: Sequence[str], suite: Suite, budget: Budget) -> argparse.Namespace:
     """Parse the command line."""
-    names = [stage.name for stage in (*STAGES, JOURNEYS, VM, WINDOWS)]
+    names = [stage.name for stage in (*STAGES, *ON_REQUEST)]
     parser = argparse.ArgumentParser(
         prog="./test",
         description="Run lint, type checks, the fast stages and one end-to-end journey per feature.",
-        epilog="Arguments after -- are passed to pytest.",
+        epilog="Arguments after -- are passed to pytest. As root, all but quick runs install missing Debian packages.",
         allow_abbrev=False,
     )
-    parser.add_argument("stages", nargs="*", metavar="STAGE", help=f"run only these, in full: {', '.join(names)}")
-    parser.add_argument("--fast", action="store_true", help="run only the fast stages, without the journeys")
-    parser.add_argument("--all", action="store_true", help="run every stage; as root, install missing Debian packages")
-    parser.add_argument("--nightly", action="store_true", help="run every test at full size with new seeds (hours)")
+    paths_help = f"run only these files, directories or stages ({', '.join(names)}); whole, except with --ci"
+    parser.add_argument("paths", nargs="*", metavar="PATH", help=paths_help)
+    subjects = list(suite.subjects())
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--fast", action="store_true", help="run only the fast stages")
+    mode.add_argument("--journeys", action="store_true", help="run only the journeys")
+    mode.add_argument("--ci", action="store_true", help="run the gate (25 minutes)")
+    mode.add_argument("--shard", type=int, metavar="K", help="run one shard of the other tests (20 minutes)")
+    mode.add_argument("--subject", choices=subjects, metavar="NAME", help=f"run all tests of: {', '.join(subjects)}")
+    mode.add_argument("--all", action="store_true", help="run every test (hours)")
+    parser.add_argument("--nightly", action="store_true", help="use full sizes and new seeds (implies --all)")
     parser.add_argument("--small", action="store_true", help="with --nightly, use the default test sizes")
-    parser.add_argument("--no-rerun", action="store_true", help="with --all, do not rerun failed end-to-end tests")
+    parser.add_argument("--record", action="store_true", help=f"store the costs of the files that pass in {TABLE}")
+    parser.add_argument("--no-rerun", action="store_true", help="do not rerun failed end-to-end tests")
     parser.add_argument("--patience", type=int, default=1, metavar="N", help="multiply the time limits by N")
     end = arguments.index("--") if "--" in arguments else len(arguments)
-    options = parser.parse_args(arguments[:end])
-    if unknown := [name for name in options.stages if name not in names]:
-        parser.error(f"unknown stage: {', '.join(unknown)} (choose from {', '.join(names)})")
-    options.quick = not (options.all or options.nightly or options.stages)
+    options = parser.parse_intermixed_args(arguments[:end])
+    options.paths = [f"tests/{path}" if path in names else Path(path).as_posix() for path in options.paths]
     options.pytest = list(arguments[end + 1 :])
+    is_complete = options.ci or options.all or options.shard is not None
+    is_default = not (is_complete or options.subject or options.nightly or options.paths)
+    options.quick = options.fast or options.journeys or is_default
+    options.rerun = is_complete and not (options.no_rerun or options.nightly)
+    for path in options.paths:
+        if not any(is_below(path, f"tests/{name}") for name in names):
+            parser.error(f"unknown stage or path: {path} (choose from {', '.join(names)}, or a path below them)")
     if options.patience < 1:
         parser.error("--patience must be at least 1")
-    options.rerun = options.all and not (options.no_rerun or options.nightly)
+    if options.shard is not None and not 1 <= options.shard <= len(budget.shards()):
+        parser.error(f"--shard must be between 1 and {len(budget.shards())}")
+    if options.record and (options.quick or options.nightly or options.pytest):
+        parser.error("--record needs --ci, --shard, --subject, --all or a path, without --nightly or pytest arguments")
     return options
 
 
-def selected_stages(options: argparse.Namespace) -> list[Stage]:
-    """Return the stages to run, in order."""
-    if options.stages:
-        return [stage for stage in (*STAGES, JOURNEYS, VM, WINDOWS) if stage.name in options.stages]
-    fast = [stage for stage in STAGES if stage.pool.name == FAST.name]
-    if options.fast:
-        return fast
-    return [*fast, JOURNEYS] if options.quick else list(STAGES)
+def is_below(file: str, path: str) -> bool:
+    """Whether a file is this path or is inside it."""
+    return Path(file).is_relative_to(path)
 
 
-def night(small: bool) -> dict[str, str]:
-    """Return the nightly sizes (unless `small`) and today's seed. The caller's environment overrides them."""
-    sizes = {**({} if small else NIGHTLY), "TEST_SEED": str(int(time.time() // 86_400) * SEEDS_A_DAY)}
-    sizes |= {name: os.environ[name] for name in sizes if name in os.environ}
-    print(f"To reproduce this run: TEST_SEED={sizes['TEST_SEED']} ./test --nightly", flush=True)
-    return sizes
+def select(suite: Suite, budget: Budget, options: argparse.Namespace) -> Selection:
+    """Return the tests that the command line selects."""
+    if options.quick:
+        selection = suite.quick(fast=not options.journeys, journeys=not options.fast)
+    elif options.ci:
+        selection = suite.gate()
+    elif options.shard is not None:
+        shards = budget.shards()
+        selection = Selection.of_files(shards[options.shard - 1])
+        print(f"Shard {options.shard} of {len(shards)}: {len(selection.tests)} files", flush=True)
+    elif options.subject:
+        selection = Selection.of_files(suite.matching(suite.subjects()[options.subject]))
+    else:
+        selection = Selection.of_files(suite.files((*STAGES, *ON_REQUEST) if options.paths else STAGES))
+    for path in options.paths:
+        if not any(is_below(file, path) for file in selection.tests):
+            selection.errors.append(f"{path}: no test is selected")
+    for file in list(selection.tests):
+        if options.paths and not any(is_below(file, path) for path in options.paths):
+            del selection.tests[file]
+    return selection
+
+
+def files_by_pool(files: Sequence[str]) -> dict[Pool, list[str]]:
+    """Group the files, with the pools in the order of their stages."""
+    pool_of = {stage.name: stage.pool for stage in (*STAGES, *ON_REQUEST)}
+    groups: dict[Pool, list[str]] = {pool: [] for pool in pool_of.values()}
+    for file in files:
+        groups[pool_of[Path(file).parts[1]]].append(file)
+    # Other workers start with consecutive parts of the list and steal the rest, so expensive files must be spread.
+    return {pool: group if pool.is_end_to_end else sorted(group) for pool, group in groups.items() if group}
 
 
 def download_programs() -> None:
@@ -230,16 +170,26 @@ def download_programs() -> None:
     subprocess.run([sys.executable, "-m", "support.downloads"], cwd=ROOT / "tests", check=False)
 
 
-def run(pool: Pool, targets: Mapping[Stage, Sequence[str]], options: argparse.Namespace) -> Result:
-    """Run a pool. `targets` has the pytest arguments that select the tests of each stage."""
-    result = Result()
+def run(pool: Pool, files: Sequence[str], selection: Selection, options: argparse.Namespace) -> Result:
+    """Run the selected tests of these files, which belong to the pool."""
     started_at = time.monotonic()
-    paths = [path for stage_paths in targets.values() for path in stage_paths]
-    for name, arguments in parts(pool, options).items():
-        result.add(run_pytest(name, [*paths, *arguments], options))
-    result.problems += shortfalls(result, list(targets), is_filtered=bool(options.pytest))
+    markers = ["not slow"] if selection.is_reduced else []
+    processes = min(pool.processes, NIGHTLY_PROCESSES_MAX) if options.nightly else pool.processes
+    workers = ["-n", str(processes if processes > 1 else 0)]
+    if "-m" in options.pytest:  # the caller selects the markers
+        result = run_pytest(pool.name, selection.arguments(files), options)
+    elif pool.is_end_to_end:
+        by_file = ["-m", " and ".join(["not alone", *markers]), *workers, "--dist=loadscope", "--no-loadscope-reorder"]
+        result = run_pytest(pool.name, [*selection.arguments(files), *by_file], options)
+        if alone := [file for file in files if "mark.alone" in (ROOT / file).read_text(encoding="utf-8")]:
+            arguments = [*selection.arguments(alone), "-m", " and ".join(["alone", *markers])]
+            result.add(charge_all_cores(run_pytest(f"{pool.name}-alone", arguments, options)))
+    else:
+        by_test = ["-m", " and ".join(markers), *workers, "--dist=worksteal"]
+        result = run_pytest(pool.name, [*selection.arguments(files), *by_test], options)
+    result.problems += shortfalls(pool, result, selection, is_filtered=bool(options.pytest))
     if options.rerun and pool.is_end_to_end:
-        rerun_failures(result, options)
+        rerun_failures(result, selection, options)
     print(f"== {pool.name}: {result} in {time.monotonic() - started_at:.0f} s\n", flush=True)
     return result
 
@@ -253,52 +203,58 @@ def run_pytest(name: str, arguments: Sequence[str], options: argparse.Namespace)
     return replace(result, problems=[f"{name}: {problem}" for problem in result.problems])
 
 
-def rerun_failures(result: Result, options: argparse.Namespace) -> None:
+def charge_all_cores(result: Result) -> Result:
+    """Tests that run alone keep every core from other work."""
+    return replace(result, costs=[replace(cost, cpu_s=CORES * cost.wall_s) for cost in result.costs])
+
+
+def rerun_failures(result: Result, selection: Selection, options: argparse.Namespace) -> None:
     """Give a few failed tests one more run without parallel tests, and move those that pass to `result.flaky`.
 
-    Their whole files run again, because a test may depend on an earlier one, or fail because of it.
+    All selected tests of their files run again, because a test may depend on an earlier one, or fail because of it.
     """
     node_ids = {failure.node_id for failure in result.failures}
     if result.problems or not all(node_ids) or not 0 < len(node_ids) <= RERUNS_MAX:
         return
     files = sorted({node_id.partition("::")[0] for node_id in node_ids})
-    rerun = run_pytest("rerun", [*files, "-m", "not slow"], options)
+    markers = "not slow" if selection.is_reduced else ""
+    rerun = run_pytest("rerun", [*selection.arguments(files), "-m", markers], options)
     result.flaky = [failure for failure in result.failures if failure.node_id in rerun.passed]
     result.failures = [failure for failure in result.failures if failure not in result.flaky]
     result.failures += [failure for failure in rerun.failures if failure.node_id not in node_ids]
     result.problems += rerun.problems
 
 
-def shortfalls(result: Result, stages: Sequence[Stage], *, is_filtered: bool) -> list[str]:
-    """Return a problem for each stage that ran too few tests."""
+def shortfalls(pool: Pool, result: Result, selection: Selection, *, is_filtered: bool) -> list[str]:
+    """Return a problem if the pool ran no test, and for each complete stage that ran too few."""
     node_ids = [*result.passed, *(failure.node_id for failure in result.failures)]
     if not (node_ids or result.skipped or result.problems):
-        return [f"{stage.name}: no test ran" for stage in stages]
+        return [] if is_filtered else [f"{pool.name}: no test ran"]
     if is_filtered or os.environ.get("CI") != "true":
         return []
     problems = []
-    for stage in stages:
+    for stage in STAGES:
         count = sum(node_id.startswith(f"tests/{stage.name}/") for node_id in node_ids)
-        if count < stage.tests_min:
-            shortfall = f"{stage.name}: {count} tests ran, but scripts/stages.py requires {stage.tests_min}"
+        if stage.pool == pool and is_complete(stage, selection) and count < stage.tests_min:
+            shortfall = f"{stage.name}: {count} tests ran, but scripts/suite.py requires {stage.tests_min}"
             problems.append(f"{shortfall}; skipped: {', '.join(result.skipped) or 'none'}")
     return problems
 
 
-def parts(pool: Pool, options: argparse.Namespace) -> dict[str, list[str]]:
-    """Map the log name of each pytest process of a pool to its options, in order."""
-    if "-m" in options.pytest:  # the caller selects the markers
-        return {pool.name: []}
-    processes = min(pool.processes, NIGHTLY_PROCESSES_MAX) if options.nightly else pool.processes
-    workers = ["-n", str(processes if processes > 1 else 0)]
-    markers = [] if options.nightly else ["not slow"]
-    if not pool.is_end_to_end:
-        return {pool.name: ["-m", " and ".join(markers), *workers, "--dist=worksteal"]}
-    by_file = ["--dist=loadscope", "--no-loadscope-reorder"]
-    return {
-        pool.name: ["-m", " and ".join(["not alone", *markers]), *workers, *by_file],
-        f"{pool.name}-alone": ["-m", " and ".join(["alone", *markers])],
-    }
+def is_complete(stage: Stage, selection: Selection) -> bool:
+    """Whether all files of a stage are selected whole."""
+    files = Suite(ROOT).files([stage])
+    return bool(files) and all(file in selection.tests and selection.tests[file] is None for file in files)
+
+
+def record_costs(budget: Budget, total: Result, selection: Selection) -> None:
+    """Store the costs of the files whose tests all ran to their end."""
+    if total.problems:
+        return
+    failed = {failure.node_id.partition("::")[0] for failure in (*total.failures, *total.flaky)}
+    measured = {file: cost for file, cost in totals_by_file(total.costs).items() if file not in failed}
+    budget.record(measured, is_reduced=selection.is_reduced)
+    print(f"Recorded the costs of {len(measured)} files in {TABLE}.")
 
 
 def unexpected(skipped: Sequence[str]) -> list[str]:

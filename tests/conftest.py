@@ -20,7 +20,7 @@ from headworks import GARBAGE_OBJECTS
 from support.ports import own_folder
 from support.time_limits import slowdown
 
-pytest_plugins = ["support.costs"]
+pytest_plugins = ["support.costs", "support.ordering"]
 
 SERVICE = Path("/var/lib/headworks")
 CALLERS_VARIABLES = "HEADWORKS_", "NOTIFY_SOCKET", "LISTEN_", "SUDO_USER"
@@ -63,12 +63,6 @@ def pytest_collection() -> None:
 def pytest_collection_finish() -> None:
     """Exclude the collected modules and tests from later garbage collections."""
     gc.freeze()
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run files with a `long` test first, so that no worker is still busy after the others have finished."""
-    long = {item.path for item in items if item.get_closest_marker("long")}
-    items.sort(key=lambda item: item.path not in long)
 
 
 @pytest.hookimpl(tryfirst=True)

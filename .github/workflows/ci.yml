@@ -1,4 +1,4 @@
-# The complete suite for each change, and the release check once a week. See CONTRIBUTING.md.
+# The gate and the shards for each change, and the rest of the release check once a week. See CONTRIBUTING.md.
 name: CI
 
 on:
@@ -17,17 +17,36 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  plan:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: List the jobs
+        id: list
+        env:
+          RELEASE_PARTS: >-
+            ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && '[]'
+            || '["wheel", "git", "artifacts", "endurance", "vm", "windows", "nightly"]' }}
+        run: |
+          shards=$(python3 scripts/budget.py)
+          parts=$(jq -cn --argjson shards "$shards" --argjson release "$RELEASE_PARTS" \
+            '["gate"] + ($shards | map("shard-\(.)")) + $release')
+          echo "parts=$parts" >> "$GITHUB_OUTPUT"
+
   check:
     name: ${{ matrix.part }}
+    needs: plan
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     strategy:
       fail-fast: false
       matrix:
-        # The part `suite` is `./test --all`.
-        part: >-
-          ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["suite"]'
-          || '["wheel", "git", "artifacts", "suite", "endurance", "vm", "windows", "nightly"]') }}
+        part: ${{ fromJSON(needs.plan.outputs.parts) }}
     container:
       image: debian:12
       # Tests mount file systems and start systemd in namespaces. `--init` reaps the processes that they orphan.
@@ -36,7 +55,7 @@ jobs:
       - name: Install Python and Git
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends ca-certificates git make python3 python3-venv
+          apt-get install -y --no-install-recommends ca-certificates git make npm python3 python3-venv
           git config --system --add safe.directory '*'
       - name: Install the emulator
         if: matrix.part == 'vm'
@@ -54,7 +73,12 @@ jobs:
         env:
           PARTS: ${{ matrix.part }}
           SMALL: ${{ matrix.part == 'nightly' && '1' || '' }}  # the full size exceeds the time limit of a job
-        run: env -u CI make release-check  # only `suite` has a list of permitted skips, and sets CI itself
+        run: |
+          case $PARTS in
+            gate) .ci/run ;;
+            shard-*) ./test --shard "${PARTS#shard-}" ;;
+            *) env -u CI make release-check ;;  # these parts have no list of permitted skips
+          esac
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

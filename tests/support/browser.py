@@ -138,7 +138,7 @@ def start_console(platform: Platform, role: str = "operator") -> str:
 def chromium(preferred: str = "chromium-headless-shell") -> Iterator[Browser]:
     """The distribution's Chromium, headless. Its headless shell needs half the CPU time."""
     program = shutil.which(preferred) or shutil.which("chromium") or shutil.which("chromium-headless-shell")
-    assert program, "there is no chromium: ./test --all installs it as root"
+    assert program, "there is no chromium: ./test --ci installs it as root"
     options = ["--no-sandbox"] if os.getuid() == 0 else []
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=program, args=options)

@@ -1,6 +1,6 @@
-"""The sizes of the long-running tests: small by default, much larger in the nightly run.
+"""The sizes of the long-running tests: reduced in the gate, normal in shards, much larger in the nightly run.
 
-`./test --nightly` sets the large sizes (see scripts/stages.py) and a base seed that changes daily. It prints that seed;
+`./test --nightly` sets the large sizes (see scripts/nightly.py) and a base seed that changes daily. It prints that seed;
 set TEST_SEED to reproduce the run.
 """
 
@@ -14,9 +14,10 @@ import pytest
 FIRST_SEED = int(os.environ.get("TEST_SEED", "0"))
 
 
-def size(name: str, daily: int) -> int:
-    """The size from the environment, or the default."""
-    return int(os.environ.get(name, daily))
+def size(name: str, normal: int, *, gate: int | None = None) -> int:
+    """The size from the environment, or the default. Pass `gate` only in a test file, which a shard then also runs."""
+    is_reduced = gate is not None and os.environ.get("TEST_GATE")
+    return int(os.environ.get(name, gate if is_reduced else normal))
 
 
 def seeds(count: int, part: int = 0, parts: int = 1) -> range:
@@ -25,7 +26,7 @@ def seeds(count: int, part: int = 0, parts: int = 1) -> range:
 
 
 def slow_except(cases: Iterable[object], *gate: object) -> list[object]:
-    """The parameters of a matrix. Only those in `gate` also run without --nightly."""
+    """The parameters of a matrix. Those outside `gate` are marked slow."""
     cases = list(cases)
     assert all(case in cases for case in gate), "the gate names an unknown case"
     return [case if case in gate else pytest.param(case, marks=pytest.mark.slow) for case in cases]

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from quick import read_selection
 from support.debian_programs import unpacked
 from support.tidy import ROOT
 
@@ -41,11 +40,6 @@ def test_shell_scripts() -> None:
     program = unpacked("shellcheck") / "usr/bin/shellcheck"
     done = subprocess.run([program, "--severity=warning", *scripts], capture_output=True, text=True, check=False)
     must_pass(done)
-
-
-def test_the_quick_selection_matches_existing_tests() -> None:
-    selection = read_selection(ROOT)
-    assert selection.journeys and not selection.errors
 
 
 def test_ruff_check_passes() -> None:

@@ -19,6 +19,7 @@ from support.processes import alive, end, started
 from support.waiting import wait_for
 
 ROOT = Path(__file__).resolve().parents[3]
+COSTS_HEADER = "file\tgate_cpu_s\tshard_cpu_s\tshard_wall_s\n"
 
 
 @pytest.fixture
@@ -31,14 +32,16 @@ def stages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     (tmp_path / "tests" / "wire").mkdir(parents=True)
     (tmp_path / "pytest.ini").write_text(
         f"[pytest]\npythonpath = {ROOT / 'tests'}\n"
-        "addopts = --import-mode=importlib -p support.costs -p xdist -p timeout\n"
+        "addopts = --import-mode=importlib -p support.costs -p support.ordering -p xdist -p timeout\n"
     )
     (tmp_path / "tests" / "skips.txt").write_text("# pattern, reason\ntests.wire.*test_known no such hardware\n")
-    (tmp_path / "tests" / "quick.txt").touch()
-    for name in ("quick.py", "pytest_process.py", "pytest_report.py", "cost_report.py"):
-        shutil.copy(ROOT / "scripts" / name, tmp_path / "scripts")
-    script = shutil.copy(ROOT / "scripts" / "stages.py", tmp_path / "scripts")
-    spec = importlib.util.spec_from_file_location("stages_copy", script)
+    (tmp_path / "docs").mkdir()
+    for name in ("tests/quick.txt", "tests/gate.txt", "tests/subjects.txt", "docs/guarantees.md"):
+        (tmp_path / name).touch()
+    (tmp_path / "tests/costs.tsv").write_text(COSTS_HEADER)
+    for script in (ROOT / "scripts").glob("*.py"):
+        shutil.copy(script, tmp_path / "scripts")
+    spec = importlib.util.spec_from_file_location("stages_copy", tmp_path / "scripts/stages.py")
     assert spec and spec.loader
     module = importlib.util.module_from_spec(spec)
     sys.modules["stages_copy"] = module  # dataclasses look their module up
@@ -95,6 +98,8 @@ def test_the_gate_fails_when_a_test_or_its_setup_fails(stages: ModuleType, capfd
 
 
 def test_the_gate_fails_when_a_stage_runs_no_test(stages: ModuleType) -> None:
+    assert stages.main(["wire"]) == 1
+    write(stages, "")
     assert stages.main(["wire"]) == 1
 
 
@@ -220,7 +225,7 @@ def test_nightly_tests_run_with_the_seeds_of_the_day(
     monkeypatch.setenv("LOG_KILLS", "7")
     text = "import os\ndef test_a(): pass\n@pytest.mark.slow\ndef test_b():\n"
     write(stages, text + "    assert int(os.environ['TEST_SEED']) > 0 and os.environ['LOG_KILLS'] == '7'\n")
-    assert stages.main(["wire"]) == 0
+    assert stages.main(["wire", "--ci"]) == 0
     assert last_line(capfd) == "1 passed, 0 failed, 0 skipped"
     assert stages.main(["wire", "--nightly"]) == 0
     output = capfd.readouterr().out
@@ -253,18 +258,16 @@ def test_the_gate_fails_in_ci_below_the_minimum_test_count(stages, monkeypatch, 
     monkeypatch.setenv("CI", "true")
     assert stages.main(["wire", "unit"]) == 1
     assert [line for line in capfd.readouterr().out.splitlines() if line.startswith("PROBLEM")] == [
-        "PROBLEM wire: 1 tests ran, but scripts/stages.py requires 2; skipped: tests.wire.test_it.test_known"
+        "PROBLEM wire: 1 tests ran, but scripts/suite.py requires 2; skipped: tests.wire.test_it.test_known"
     ]
     assert stages.main(["wire", "--", "-k", "test"]) == 0
 
 
-def test_a_file_with_a_long_test_begins_first(stages: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests"))
-    shutil.copy(ROOT / "tests/conftest.py", stages.ROOT / "tests")
-    write(stages, "from pathlib import Path\ndef test_a(): assert Path('begun').exists()\n", "wire/test_a.py")
-    first = "from pathlib import Path\ndef test_b(): Path('begun').touch()\n@pytest.mark.long\ndef test_c(): pass\n"
-    write(stages, first, "wire/test_b.py")
-    assert stages.main(["wire"]) == 0
+def test_the_longest_file_begins_first(stages: ModuleType) -> None:
+    write(stages, "from pathlib import Path\ndef test_a(): assert Path('begun').exists()\n", "system/test_a.py")
+    write(stages, "from pathlib import Path\ndef test_b(): Path('begun').touch()\n", "system/test_b.py")
+    (stages.ROOT / "tests/costs.tsv").write_text(f"{COSTS_HEADER}tests/system/test_b.py\t-\t1\t9\n")
+    assert stages.main(["system"]) == 0
 
 
 def test_a_failure_is_shown_before_its_stage_ends(stages, monkeypatch, capfd) -> None:
@@ -287,7 +290,6 @@ def test_a_quick_run_covers_the_selection_and_all_covers_the_rest(
     stages: ModuleType, capfd: pytest.CaptureFixture[str]
 ) -> None:
     stages.STAGES = (stages.Stage("wire", stages.Pool("fast")), stages.Stage("system", stages.Pool("slow")))
-    stages.JOURNEYS = stages.Stage("journeys", stages.Pool("journeys"))
     write(stages, "def test_a(): pass\ndef test_needs_root(): assert 0\n")
     write(stages, "def test_journey(): pass\ndef test_slow(): assert 0\n", "system/test_it.py")
     selection = "system/test_it.py::*journey  # a feature\n!wire/test_it.py::*_root\n"
@@ -296,7 +298,7 @@ def test_a_quick_run_covers_the_selection_and_all_covers_the_rest(
     *_, hint, totals = capfd.readouterr().out.splitlines()
     assert "./test --all" in hint and totals == "2 passed, 0 failed, 0 skipped"
     assert not (stages.ROOT / "tests/downloaded").exists()
-    for argument, passed, failed in (("--all", 2, 2), ("--fast", 1, 0), ("wire", 1, 1), ("journeys", 1, 0)):
+    for argument, passed, failed in (("--all", 2, 2), ("--fast", 1, 0), ("wire", 1, 1), ("--journeys", 1, 0)):
         assert stages.main([argument]) == bool(failed)
         assert last_line(capfd) == f"{passed} passed, {failed} failed, 0 skipped"
     assert (stages.ROOT / "tests/downloaded").exists()
@@ -308,6 +310,46 @@ def test_a_stale_selection_fails(stages: ModuleType, capfd: pytest.CaptureFixtur
     (stages.ROOT / "tests/quick.txt").write_text(entry)
     assert stages.main([]) == 1
     assert f"tests/quick.txt:1: no test matches {entry}" in capfd.readouterr().out
+
+
+REDUCED = """
+from support.sizes import size
+
+def test_size(): open("sizes", "a").write(str(size("ROUNDS", 8, gate=2)))
+
+@pytest.mark.slow
+def test_variant(): pass
+"""
+
+
+def test_the_gate_runs_its_selection_and_a_shard_runs_whole_files(stages, capfd, monkeypatch) -> None:
+    monkeypatch.setenv("TEST_GATE", "1")  # as when this test itself runs in the gate
+    write(stages, REDUCED)
+    write(stages, "def test_cited(): pass\ndef test_other(): pass\n", "system/test_it.py")
+    (stages.ROOT / "docs/guarantees.md").write_text("[test_cited](../tests/system/test_it.py)")
+    (stages.ROOT / "tests/subjects.txt").write_text("pumps system/*\n")
+    for command, passed in (("--ci --record", 2), ("--shard 1 --record", 4), ("--subject pumps", 2)):
+        assert stages.main(command.split()) == 0
+        assert last_line(capfd) == f"{passed} passed, 0 failed, 0 skipped"
+    assert (stages.ROOT / "sizes").read_text() == "28"
+    assert stages.Budget(stages.Suite(stages.ROOT)).problems() == []
+
+
+@pytest.mark.parametrize("command", ["--shard 0", "--shard 2", "--subject pumps", "--record", "wire --record -- -k a"])
+def test_an_invalid_selection_is_refused(stages: ModuleType, command: str) -> None:
+    write(stages, "def test_a(): pass\n", "system/test_it.py")
+    with pytest.raises(SystemExit) as caught:
+        stages.main(command.split())
+    assert caught.value.code == 2
+
+
+def test_an_ordered_file_is_neither_split_nor_reversed(stages: ModuleType) -> None:
+    tests = "def test_a(): open('order', 'a').write('{}')\ndef test_b(): open('order', 'a').write('{}')\n"
+    write(stages, "pytestmark = pytest.mark.ordered\n" + tests.format(1, 2), "system/test_ordered.py")
+    write(stages, tests.format(3, 4), "system/test_unordered.py")
+    assert stages.main(["system", "--", "-k", "test_b"]) == 0
+    assert stages.main(["system", "--", "--reverse"]) == 0
+    assert (stages.ROOT / "order").read_text() == "124" + "1243"
 
 
 def test_a_test_marked_alone_runs_in_every_stage(stages: ModuleType) -> None:

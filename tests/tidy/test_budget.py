@@ -1,0 +1,36 @@
+"""The gate fits its budget, every test file has a cost and a subject, and no run splits an ordered file."""
+
+from __future__ import annotations
+
+import re
+
+from budget import Budget
+from suite import Suite
+from support.tidy import ROOT
+
+SUITE = Suite(ROOT)
+
+
+def test_the_gate_fits_its_budget_and_every_file_has_a_cost() -> None:
+    problems = Budget(SUITE).problems()
+    assert not problems, "\n".join(problems)
+
+
+def test_the_selections_match_existing_tests() -> None:
+    journeys = SUITE.quick(fast=False)
+    assert journeys.tests and not journeys.errors
+    assert not SUITE.gate().errors
+
+
+def test_every_file_has_a_subject_and_every_pattern_a_file() -> None:
+    patterns = [pattern for patterns in SUITE.subjects().values() for pattern in patterns]
+    assert set(SUITE.files()) - set(SUITE.matching(patterns)) == set(), "add them to tests/subjects.txt"
+    assert [pattern for pattern in patterns if not SUITE.matching([pattern])] == []
+
+
+def test_ordered_files_run_in_one_process() -> None:
+    """Other pools distribute single tests, and a test marked `alone` leaves the rest of its file."""
+    end_to_end = SUITE.files(stage for stage in SUITE.stages if stage.pool.is_end_to_end)
+    ordered = [file for file in SUITE.files() if SUITE.is_ordered(file)]
+    assert ordered and set(ordered) <= set(end_to_end)
+    assert [file for file in ordered if re.search(r"^@.*mark\.alone", SUITE.source(file), re.MULTILINE)] == []

@@ -1,0 +1,103 @@
+"""The selection of the gate, its budget and the shards, in a small project."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from budget import GATE_CPU_S_MAX, SHARD_CPU_S_MAX, Budget
+from pytest_report import Cost
+from suite import Suite
+
+TESTS = "def test_a(): pass\ndef test_b(): pass\ndef test_c(): pass\n"
+SLOW = "@pytest.mark" + ".slow\n"  # split, or this file would count as having slow tests
+UNIT, JOURNEY, OTHER = "tests/unit/test_logic.py", "tests/system/test_journey.py", "tests/system/test_other.py"
+
+
+def write(suite: Suite, files: dict[str, str]) -> None:
+    for name, text in files.items():
+        (suite.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (suite.root / name).write_text(text)
+
+
+def budget_of(suite: Suite, costs: dict[str, str]) -> Budget:
+    rows = ["\t".join([file, *cells.split()]) for file, cells in costs.items()]
+    write(suite, {"tests/costs.tsv": "\n".join(["header", *rows])})
+    return Budget(suite)
+
+
+def measured(cpu_s: dict[str, float]) -> dict[str, Cost]:
+    return {file: Cost(file, cpu_s=cost, wall_s=2 * cost, platform_starts=0) for file, cost in cpu_s.items()}
+
+
+@pytest.fixture
+def suite(tmp_path: Path) -> Suite:
+    suite = Suite(tmp_path)
+    write(suite, dict.fromkeys([UNIT, JOURNEY, OTHER], TESTS))
+    write(suite, {"tests/quick.txt": "system/test_journey.py::*_c", "tests/gate.txt": "", "docs/guarantees.md": ""})
+    return suite
+
+
+def test_the_gate_merges_its_lists_in_the_order_of_the_file(suite: Suite) -> None:
+    write(suite, {"tests/gate.txt": "system/test_other.py", "docs/guarantees.md": f"[test_a](../{JOURNEY})"})
+    assert suite.gate().tests == {UNIT: None, JOURNEY: ["test_a", "test_c"], OTHER: None}
+    assert suite.outside_gate() == [JOURNEY]
+
+
+def test_a_slow_test_puts_its_file_into_a_shard_and_cannot_be_cited(suite: Suite) -> None:
+    write(suite, {UNIT: SLOW + TESTS, OTHER: SLOW + TESTS, "docs/guarantees.md": f"[test_a](../{OTHER})"})
+    assert suite.outside_gate() == [UNIT, JOURNEY, OTHER]
+    (error,) = suite.gate().errors
+    assert error.startswith("docs/guarantees.md: no test matches system/test_other.py::test_a")
+
+
+@pytest.mark.parametrize(("entry", "marks", "is_split"), [("::test_a", "", True), ("", SLOW, True), ("", "", False)])
+def test_an_ordered_file_is_selected_only_whole(suite: Suite, entry: str, marks: str, is_split: bool) -> None:
+    write(suite, {OTHER: f"pytestmark = pytest.mark.ordered\n{marks}{TESTS}"})
+    write(suite, {"tests/quick.txt": f"system/test_other.py{entry}"})
+    assert bool(suite.gate().errors) == bool(suite.quick().errors) == is_split
+
+
+def test_a_gate_above_its_budget_is_a_problem(suite: Suite) -> None:
+    costs = {UNIT: f"{GATE_CPU_S_MAX - 10} - -", JOURNEY: "10 50 50", OTHER: "- 900 900"}
+    assert budget_of(suite, costs).problems() == []
+    (problem,) = budget_of(suite, costs | {JOURNEY: "11 50 50"}).problems()
+    assert problem.startswith(f"the gate costs {GATE_CPU_S_MAX + 1} of {GATE_CPU_S_MAX} CPU seconds")
+
+
+def test_missing_obsolete_and_excessive_costs_are_problems(suite: Suite) -> None:
+    budget = budget_of(suite, {"tests/unit/test_gone.py": "1 - -", JOURNEY: "1 - -", OTHER: "- 1 901"})
+    assert budget.problems() == [
+        "tests/costs.tsv lists tests/unit/test_gone.py, which does not exist",
+        f"{UNIT} has no cost in the gate; run ./test --ci --record {UNIT}",
+        f"{JOURNEY} has no cost in its shard; run ./test --record {JOURNEY}",
+        f"{OTHER} takes longer than a shard may; divide it",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("other", "expected"),
+    [
+        ("- 100 100", [[JOURNEY, OTHER]]),
+        ("- 101 100", [[JOURNEY], [OTHER]]),
+        ("- 1 202", [[JOURNEY], [OTHER]]),  # it mostly waits
+    ],
+)
+def test_a_shard_takes_files_until_it_is_full(suite: Suite, other: str, expected: list[list[str]]) -> None:
+    assert budget_of(suite, {JOURNEY: f"1 {SHARD_CPU_S_MAX - 100} 1", OTHER: other}).shards() == expected
+
+
+def test_grown_files_overrun_the_budget_but_a_slow_machine_does_not(suite: Suite) -> None:
+    budget = budget_of(suite, dict.fromkeys([UNIT, JOURNEY, OTHER], "800 - -"))
+    assert budget.overrun(measured({UNIT: 2400, JOURNEY: 2500, OTHER: 2600})) == []
+    (problem,) = budget.overrun(measured({UNIT: 400, JOURNEY: 400, OTHER: 800}))
+    assert "3200 of 3000 CPU seconds" in problem and f"grew most: {OTHER}" in problem
+
+
+def test_recording_keeps_the_costs_of_other_runs(suite: Suite) -> None:
+    budget = budget_of(suite, {"tests/unit/test_gone.py": "1 - -", JOURNEY: "1 2 3", OTHER: "4 5 6"})
+    budget.record(measured({JOURNEY: 7}), is_reduced=True)
+    budget.record(measured({UNIT: 8, OTHER: 9}), is_reduced=False)
+    _, *rows = map(str.split, suite.source("tests/costs.tsv").splitlines())
+    assert rows == [[JOURNEY, "7.0", "2.0", "3.0"], [OTHER, "-", "9.0", "18.0"], [UNIT, "8.0", "-", "-"]]
