@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 FORMATS = {"0.1.0": 3, "0.2.0": 4, "0.3.0": 5, "0.4.0": 6, "0.5.0": 7}
 FORMAT = FORMATS["0.1.0"]
 LATEST_FORMAT = max(FORMATS.values())
+_STRING_OR_COMMENT = r"""(?s)'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?\*/"""  # in SQL
 CHUNKED_FORMAT = 2  # the first format with chunked entries of any size
 NEW_VALUES = {  # field values that homes below `FORMAT` cannot store; later ones are declared with `NewValues`
     2: frozenset({"Probe.kind log"}),
@@ -47,7 +48,7 @@ def required_format(specs: Iterable[PlatformSpec | UnitSpec]) -> tuple[int, str]
 
 
 def settings_in_use(specs: Iterable[PlatformSpec | UnitSpec]) -> Iterator[tuple[str, UsedSetting]]:
-    """Yield the settings that some version lacks, each after its owner: a unit, a topic or the platform."""
+    """Yield the settings that some version lacks, each after its owner: a unit, a topic, an app or the platform."""
     from headworks.model.specs import UnitSpec  # the store imports this module only for its constants
 
     for spec in specs:
@@ -59,8 +60,16 @@ def settings_in_use(specs: Iterable[PlatformSpec | UnitSpec]) -> Iterator[tuple[
         for topic in spec.topics.values():
             for setting in used_settings(topic):
                 yield f"topic {topic.name}", setting
+            if topic.schema is not None and any(map(_has_integer_division, topic.schema.convert.values())):
+                yield f"topic {topic.name}", UsedSetting("the operator //", "0.5.0")
         for setting in used_settings(msgspec.structs.replace(spec, units={}, topics={})):
-            yield "the platform", setting
+            yield _owner_of(spec), setting
+
+
+def _owner_of(spec: PlatformSpec) -> str:
+    """The spec of a release has no `root`, and the units of one app."""
+    app = next((unit.app for unit in spec.units.values()), "main")
+    return "the platform" if spec.root or app == "main" else f"app {app}"
 
 
 def _new_uses(unit: UnitSpec) -> Iterator[UsedSetting]:
@@ -73,11 +82,17 @@ def _new_uses(unit: UnitSpec) -> Iterator[UsedSetting]:
         yield UsedSetting("fields or format on a source other than Modbus", "0.3.0")
     if unit.stage is not None and re.search(r"(?i)\bcounter_delta\s*\(", unit.stage.sql):
         yield UsedSetting("counter_delta", "0.4.0")
+    if unit.stage is not None and _has_integer_division(unit.stage.rule.sql if unit.stage.rule else unit.stage.sql):
+        yield UsedSetting("the operator //", "0.5.0")
     for target in unit.stage.targets if unit.stage is not None else ():
         if option := re.match(r"(?!http).*[?&](merge|retention)=", target):
             yield UsedSetting(f"the target option {option[1]}", "0.4.0")
     if unit.stage is not None and (option := re.match(r"opc\.tcp:.*[?&](sample|subtree)=", unit.stage.source)):
         yield UsedSetting(f"the OPC UA option {option[1]}", "0.4.0")
+
+
+def _has_integer_division(sql: str) -> bool:
+    return "//" in sql and "//" in re.sub(_STRING_OR_COMMENT, " ", sql)
 
 
 def stored_specs(state: State) -> Iterator[PlatformSpec | UnitSpec]:

@@ -33,6 +33,7 @@ READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was c
 FORMAT_FIELD = "$format"  # the entry of `StageSpec.fields` that stores the key `format`
 UNSENT_INCIDENT = "unsent incident: "  # starts the log line of an incident that the system process has not received
 QUERY_FACT, MIXED_QUERIES = "query", "mixed"  # a key in the memory of a stage, and its value after an edit
+FILE_KINDS = ("parquet", "s3")  # the targets that are archives
 _TO = ".to."  # between stage and target
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
 _LIKE_SHARED = re.compile(rf"\s*{SHARED}\s*[:/][\s:/]*(.*)", re.IGNORECASE | re.DOTALL)
@@ -76,6 +77,8 @@ class StageSpec(msgspec.Struct, frozen=True):
     tags: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
     units: Annotated[dict[str, str], Since("0.4.0", restarts=True, ignorable=True)] = {}  # of measurement, by field
     edition: Annotated[int, Since("0.5.0", restarts=False, ignorable=False)] = 1  # the `version` of its file
+    # the changes that `edition` selects and that affect this stage (`config/behaviour/table.py`)
+    behaviours: Annotated[tuple[str, ...], Since("0.5.0", restarts=True, ignorable=True)] = ()
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -157,6 +160,7 @@ class TargetState(msgspec.Struct, frozen=True):
     counts: RecordCounts | None = None  # None from a stage that has kept running through an update
     missed: dict[str, int] = {}  # the input that a live source has missed, by cause
     missed_warning: str = ""  # the recent part of it, if that is significant
+    advice: str = ""  # a doubtful result of the file's version, which is not a condition
 
 
 class Address(NamedTuple):

@@ -14,6 +14,8 @@ Used by `headworks/unit/topics.py`, stages and `hw topic`. Read next: `records/s
 
 from __future__ import annotations
 
+import logging
+
 from headworks.errors import Refused
 from headworks.model.record_schema import record_schema
 from headworks.model.schema_types import schema_types
@@ -34,7 +36,11 @@ class RecordConverter:
     def __init__(self, topic: str, schema: TopicSchema) -> None:
         self.schema = schema
         types = schema_types(schema.text)
-        self._queries = {version: RecordQuery(sql, types) for version, sql in schema.convert.items()}
+        self._queries = {
+            version: RecordQuery(sql, types, edition=schema.edition) for version, sql in schema.convert.items()
+        }
+        self._topic = topic
+        self._logged = set[str]()
         self._steps: dict[str, list[RecordQuery]] = {}
         self._version_headers = {
             "hw-version": schema.version.encode(),
@@ -65,6 +71,8 @@ class RecordConverter:
         current, metadata = record, (record.key, record.timestamp_ms, without_types(record.headers))
         for query in steps:
             results = query.apply(current)
+            if query.division_warnings:
+                self._log(query.division_warnings)
             if len(results) != 1:
                 raise Refused(f"the query must return one record, but returned {len(results)}")
             (current,) = results
@@ -76,6 +84,13 @@ class RecordConverter:
             raise Refused(f"the result does not match the schema ({fault})")
         value = without_schema_id(current.value)
         return current._replace(value=schema_id(record.value) + value if value[:1] in (b"{", b"[") else value)
+
+    def _log(self, warnings: list[str]) -> None:
+        """A converter runs in each of its topic's readers, so it has no status of its own."""
+        for warning in warnings:
+            if warning not in self._logged:
+                self._logged.add(warning)
+                logging.getLogger("headworks").warning("a converter of %s warns: %s", self._topic, warning)
 
 
 class ReadRecords:

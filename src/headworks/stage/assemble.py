@@ -72,7 +72,7 @@ def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> li
         title = route.target.shown if route.target.is_shared else route.target.label
         deliveries.append(_delivery_of(title, ends, route))
         if not (spec.window_s or spec.rule):
-            deliveries[-1].relay = ChangeRelay(spec, route.target, QueryWatch(spec.sql))
+            deliveries[-1].relay = ChangeRelay(spec, route.target, QueryWatch(spec.sql, edition=spec.edition))
     return deliveries
 
 
@@ -89,7 +89,7 @@ def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
         from headworks.stage.rules.alert_rule import AlertRule
         from headworks.stage.rules.rule_delivery import RuleDelivery
 
-        return RuleDelivery(title, ends, AlertRule(spec.rule, route.source.name), route)
+        return RuleDelivery(title, ends, AlertRule(spec.rule, route.source.name, edition=spec.edition), route)
     home, store = os.environ.get("HEADWORKS_HOME", ""), StateStore("sql")
     transform = transform_of(spec, home, route.stopping, target_types(route), store=store)
     if is_stateful:
@@ -156,11 +156,11 @@ def transform_of(
         if state_references(stage.sql, stage.lookups).names:
             transform = StatefulSql(stage, types, lookups, store or StateStore("sql"))
         else:
-            transform = Sql(stage.sql, types, lookups)
+            transform = Sql(stage.sql, types, lookups, edition=stage.edition)
     elif stage.rule is not None:
         from headworks.stage.rules.alert_rule import AlertRule
 
-        transform = AlertRule(stage.rule, stage.source)
+        transform = AlertRule(stage.rule, stage.source, edition=stage.edition)
     if stage.fields and not SOURCES[parse_address(stage.source).kind].check_fields:
         from headworks.stage.transforms.fields import Interpreted
 

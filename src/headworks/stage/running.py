@@ -22,6 +22,7 @@ from headworks.model.stages import StageSpec, TargetState, group_of
 from headworks.native import signals
 from headworks.native.clocks import reload_time_zone
 from headworks.native.polling import is_readable, ready
+from headworks.records.sql.divisions import split_advice
 from headworks.records.sql.statements import stage_query_problem
 from headworks.stage import incidents, memory
 from headworks.stage.assemble import deliveries_of
@@ -147,6 +148,7 @@ class Reporter:
 
 def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
     progress = delivery.progress
+    warning, advice = split_advice(delivery.warning)
     if isinstance(delivery, LiveSourceDelivery):
         missed = delivery.missed
         previous = msgspec.structs.replace(previous, missed=missed.totals, missed_warning=missed.warning[:DETAIL_MAX])
@@ -159,7 +161,8 @@ def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
         dead=progress.dead,
         late=progress.late,
         lost=progress.lost,
-        warning=delivery.warning[:DETAIL_MAX],
+        warning=warning[:DETAIL_MAX],
+        advice=advice[:DETAIL_MAX],
         batch_s=delivery.delay_s,
         alarms=delivery.alarms,
         evaluated_s=delivery.evaluated_s,

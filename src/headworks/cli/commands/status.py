@@ -233,7 +233,7 @@ def platform_view(response: Platform, display: Display, details: Answer) -> list
     lines += _offsite(response.get("offsite") or [], display)
     lines += _pools(response.get("pools") or [], len(instances or ()) > 1)
     lines += _unmet(response, display) + _stage_problems(response.get("stage_problems") or [], display)
-    lines += _stage_problems(response.get("stage_warnings") or [], display)
+    lines += _stage_problems([*(response.get("stage_warnings") or ()), *(response.get("stage_advice") or ())], display)
     lines += _faults(response.get("faults") or [], display) + _faults(_other_conditions(response), display)
     if response.get("topics_trouble"):
         lines += [

@@ -90,7 +90,7 @@ def _is_one_to_one(
 
     sample = Record(b"a key", json.dumps(dict.fromkeys(_fields(old))).encode(), (("a header", b"its value"),), 1_000)
     try:
-        results = RecordQuery(sql).apply(sample)
+        results = RecordQuery(sql, edition=declared.edition).apply(sample)
     except Refused:  # it may work for other values
         return True
     if len(results) > 1:

@@ -23,9 +23,9 @@ SUM_PRECISION = 38
 Node: TypeAlias = "str | tuple[Node, ...]"  # a token, or the content of parentheses or of CASE … END
 _NUMBER = re.compile(r"(?:\d+\.?\d*|\.\d+)(?:e[-+]?\d{1,4})?", re.ASCII)
 _TOKEN = re.compile(
-    rf"'(?:[^']|'')*'|`(?:[^`]|``)*`|\[[^\]]*\]|{_NUMBER.pattern}|[\w$\x80-\U0010ffff]+|->>?|[<>=!|]+|\S"
+    rf"'(?:[^']|'')*'|`(?:[^`]|``)*`|\[[^\]]*\]|{_NUMBER.pattern}|[\w$\x80-\U0010ffff]+|->>?|[<>=!|]+|//|\S"
 )
-_ARITHMETIC = {"+", "-", "*", "/", "%"}
+_ARITHMETIC = {"+", "-", "*", "/", "//", "%"}
 _COMPARISONS = {"=", "==", "!=", "<>", "<", "<=", ">", ">=", "between", "in"}
 _PREDICATES = {*_COMPARISONS, "and", "or", "not", "is", "like", "glob", "regexp", "exists", "isnull", "notnull"}
 _OPERATORS = {*_ARITHMETIC, *_PREDICATES, "||", "->", "->>", "&", "|", "<<", ">>", "~", ".", "collate", "over"}
@@ -94,8 +94,9 @@ def usage_of(sql: str) -> ColumnUsage:
     is_filter = " ".join(tokens[:5]) in ("select * from records", "select * from records where")
     is_filter &= stars == 1 and not {*_COMPOUNDS, "order", "group"} & {*tokens}
     has_star = stars > 0 or "natural" in tokens
+    divides = "/" in tokens or "//" in tokens
     usage = ColumnUsage(
-        set(), has_star, is_filter, "/" in tokens, miscompares_datetime(tokens), {}, *(set[str]() for _ in range(5))
+        set(), has_star, is_filter, divides, miscompares_datetime(tokens), {}, *(set[str]() for _ in range(5))
     )
     tokens = _unqualified(tokens)
     padded = ["", "", *tokens, "", "", ""]

@@ -35,9 +35,9 @@ from headworks.model.field_types import FieldTypes
 from headworks.model.record_counts import Outcome
 from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.records.record_groups import RecordGroup
-from headworks.records.sql.aggregates import original_name
 from headworks.records.sql.comparisons import UNCONVERTED, Comparisons, register_conversions
 from headworks.records.sql.counters import Counters
+from headworks.records.sql.divisions import Divisions, column_name
 from headworks.records.sql.earlier_rows import EarlierRows
 from headworks.records.sql.expressions import Origin, result_origins
 from headworks.records.sql.functions import connect
@@ -77,7 +77,7 @@ class RecordQuery:
     """Runs a query on single records. Not thread-safe.
 
     `types` holds the field types of the result's schema: 1 becomes true in a boolean, and 2.0 becomes 2 in an integer.
-    The columns of `lookups` must not change. For `warnings`, see `RowReader`.
+    The columns of `lookups` must not change. `edition` is the version of the query's file.
 
     `reload` is called with the lookups that lack a row for a record. If it returns true, the query runs again.
     """
@@ -88,6 +88,8 @@ class RecordQuery:
         types: FieldTypes = NO_TYPES,
         lookups: LookupTables | None = None,
         reload: Callable[[Collection[str]], bool] = lambda _: False,
+        *,
+        edition: int = 1,
     ) -> None:
         self._lookups, self._reload = lookups, reload
         self.state = state_references(sql, lookups.columns if lookups else ())
@@ -95,23 +97,39 @@ class RecordQuery:
         self._database = lookups.database if lookups else connect()
         self._prepared: dict[Layout, _Prepared] = {}
         self._reader = RowReader(
-            self.sql, per_record=True, state=self.state, lookups=self._database, on_strings=self._prepared.clear
+            self.sql,
+            per_record=True,
+            state=self.state,
+            lookups=self._database,
+            on_strings=self._prepared.clear,
+            edition=edition,
         )
         self._earlier = {table: EarlierRows(self.state.columns_of(table)) for table in STATE_TABLES}
         self._sets_key = result_origins(self.sql, {"key": _KEY}).get("key", _KEY) != _KEY
         self._unknown: set[str] = set()
-        self.warnings = self._reader.warnings
         self._seen: set[str] = set()
         self._database.set_progress_handler(self._is_late, _STEPS)
         self._aggregates = self._reader.aggregates
         self._aggregates.register(self._database.create_function)
         register_conversions(self._database.create_function, self._reader.warn)
+        self._divisions = Divisions(edition, self._prepared.clear)
+        self._divisions.register(self._database.create_function)
         self._cursor, self._deadline = self._database.cursor(), 0.0
         self._batches_to_skip = 0
         self.counters = Counters(self.state.counters)
         self._database.create_function(COUNTER_DELTA, -1, self.counters.delta)
         self.miss: Miss | None = None  # of the last `apply`
         self.batch_outcomes: dict[Outcome, list[int]] = {}  # of the last `apply_batch`, with the indexes of the records
+
+    @property
+    def warnings(self) -> list[str]:
+        """Values that the query probably misinterprets. Other threads may read this."""
+        return self._reader.warnings + self.division_warnings
+
+    @property
+    def division_warnings(self) -> list[str]:
+        """The part of `warnings` that is about remainders."""
+        return self._divisions.warnings
 
     @property
     def unknown(self) -> set[str]:
@@ -241,7 +259,7 @@ class RecordQuery:
         """Build the result plan from the query without its rewritten comparisons, which would rename columns."""
         inputs = (*layout.columns, *prepared.absent)
         self._cursor.execute(f"{statement_for(self._aggregates.sql, inputs, self.state)} limit 0", [None] * len(inputs))
-        columns = [original_name(column[0]) for column in self._cursor.description]
+        columns = [column_name(column[0]) for column in self._cursor.description]
         if self.state.names:  # a column without an alias is named after its expression, which has parameters
             names = {f"?{layout.columns.index(name) + 1}": name for name in self.state.names}
             columns = [re.sub(r"\?\d+", lambda match: names.get(match[0], match[0]), column) for column in columns]
@@ -269,12 +287,20 @@ class RecordQuery:
         strings = self._reader.strings.among(undeclared)
         comparisons = Comparisons(sql, strings, lambda _, index: f"?{len(inputs) + index + 1}", self._joined)
         if comparisons.sql != sql:
-            statement = statement_for(comparisons.sql, inputs, self.state)
-            if compiles(self._database, statement, len(inputs) + len(comparisons.originals)):
+            originals = comparisons.originals
+            is_valid = partial(self._compiles, inputs, len(originals))
+            converted = self._divisions.rewritten(comparisons.sql, is_valid)
+            if is_valid(converted):
                 scan_sql = Comparisons(sql, strings, lambda _, index: _ORIGINAL % index, self._joined).sql
-                return _Prepared(comparisons.sql, statement, absent, comparisons.originals, scan_sql)
+                scan_inputs = (*inputs, *(_ORIGINAL % index for index in range(len(originals))))
+                scan_sql = self._divisions.rewritten(scan_sql, partial(self._compiles, scan_inputs, 0))
+                return _Prepared(converted, statement_for(converted, inputs, self.state), absent, originals, scan_sql)
             self._reader.warn(UNCONVERTED)
+        sql = self._divisions.rewritten(sql, partial(self._compiles, inputs, 0))
         return _Prepared(sql, statement_for(sql, inputs, self.state), absent)
+
+    def _compiles(self, inputs: Sequence[str], original_count: int, sql: str) -> bool:
+        return compiles(self._database, statement_for(sql, inputs, self.state), len(inputs) + original_count)
 
     def _is_late(self) -> bool:
         """The timeout starts at the first call, so a quick query never reads the clock."""

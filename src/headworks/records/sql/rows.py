@@ -143,6 +143,7 @@ class RowReader:
         state: StateReferences | None = None,
         lookups: QueryDatabase | None = None,
         on_strings: Callable[[], None] = lambda: None,
+        edition: int = 1,
     ) -> None:
         sql = normalized(sql)
         self.strings = StringColumns()
@@ -163,7 +164,8 @@ class RowReader:
         self._metadata = ("key",) * self._has_key + ("time",) + ("headers",) * self._has_headers + (*self._state,)
         self._shapes: dict[tuple[Any, ...], _Shape] = {}
         self._signatures = 0
-        self._divided: dict[str, set[type]] = {name: set() for name in self._usage.in_integer_division}
+        truncated = self._usage.in_integer_division if edition == 1 else ()
+        self._divided: dict[str, set[type]] = {name: set() for name in truncated}
         keeps_tombstone = ALONE not in self.names and (self._binds_all or bool(self._required))
         plain = Layout((*self._metadata, ALONE), self._state, {}, False, self._binds_all, keeps_tombstone)
         self._plain = _Shape(plain, ())

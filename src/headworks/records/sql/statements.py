@@ -10,6 +10,7 @@ import sqlite3
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing, nullcontext, suppress
 
+from headworks.records.sql.divisions import compilable
 from headworks.records.sql.functions import connect
 from headworks.records.sql.state import STATE_TABLES, StateReferences
 from headworks.records.sql.text import normalized, quoted_name, quoting_problem
@@ -101,7 +102,7 @@ def _unwrapped_error(database: sqlite3.Connection, sql: str, names: Sequence[str
     if sql[:4].casefold() == "with":
         return ""
     try:
-        database.execute(f"explain {_table(names)} {sql}", (None,) * len(names)).close()
+        database.execute(f"explain {_table(names)} {compilable(sql)}", (None,) * len(names)).close()
     except sqlite3.Error as error:
         return str(error)
     return "" if sql[:6].casefold() in ("select", "values") else "only SELECT statements are allowed"
@@ -144,6 +145,7 @@ def statement_for(sql: str, names: Sequence[str], state: StateReferences | None 
 
     The statement has a parameter for each name. Those that are references to `state` are not columns of `records`.
     """
+    sql = compilable(sql)
     if state is not None and state.names:
         parameters = {name: f"?{number}" for number, name in enumerate(names, 1)}
         sql = state.replaced(sql, [parameters.pop(name) for name in state.names])

@@ -17,15 +17,16 @@ Relation = Literal["order", "equality", "pattern"]
 Kind = Literal["column", "path", "number", "strings", "cast", "computed"]
 _NUMBER = re.compile(r"0x[\da-f_]+|(?:\d[\d_]*\.?[\d_]*|\.\d[\d_]*)(?:e[-+]?\d+)?", re.ASCII | re.IGNORECASE)
 _NAME = re.compile(r"`(?:[^`]|``)*`|\[[^\]]*\]|[\w$\x80-\U0010ffff]+")
-_TOKEN = re.compile(
-    rf"/\*\*/|x?'(?:[^']|'')*'|(?a:{_NUMBER.pattern})|{_NAME.pattern}|->>?|<[<=>]|>[>=]|[=!]=|\|\||\S", re.IGNORECASE
+TOKEN = re.compile(
+    rf"/\*\*/|x?'(?:[^']|'')*'|(?a:{_NUMBER.pattern})|{_NAME.pattern}|\?\d+|->>?|<[<=>]|>[>=]|[=!]=|\|\||//|\S",
+    re.IGNORECASE,
 )
-_KEYWORDS = {
+KEYWORDS = {
     *("select", "distinct", "all", "as", "from", "join", "on", "where", "by", "having", "limit", "values"),
     *("and", "or", "not", "is", "in", "between", "like", "glob", "regexp", "escape", "case", "when", "then", "else"),
 }
 _UNARY = {"-", "+", "~"}
-_BINARY = {".", "collate", "||", "->", "->>", "*", "/", "%", "+", "-", "&", "|", "<<", ">>"}  # tighter than `<`
+_BINARY = {".", "collate", "||", "->", "->>", "*", "/", "//", "%", "+", "-", "&", "|", "<<", ">>"}  # tighter than `<`
 _ORDER = {"<", "<=", ">", ">="}
 _EQUALITY = {"=", "==", "!=", "<>", "is", "is not", "is distinct from", "is not distinct from"}
 _PATTERN = {"like", "not like", "glob", "not glob", "regexp", "not regexp"}
@@ -74,7 +75,7 @@ def _joined(parts: Sequence[Part]) -> str:
 
 def _parse(sql: str, adapt: Adapter) -> list[Part]:
     stack: list[list[Part]] = [[]]
-    for token in _TOKEN.findall(sql):
+    for token in TOKEN.findall(sql):
         word = token.lower()
         is_in_case = stack[-1][:1] == ["case"]
         if word in ("(", "case"):
@@ -98,7 +99,7 @@ def _atom(token: str) -> Part:
         return Expression(token, "number")
     if token.endswith("'"):
         return Expression(token, "strings" if token.startswith("'") else "computed")
-    if word in _KEYWORDS or word in _BINARY or not _NAME.fullmatch(token):
+    if word in KEYWORDS or word in _BINARY or not _NAME.fullmatch(token):
         return word
     name = token[1:-1].replace("``", "`") if token[0] in "`[" else token
     return Expression(token, "column", name.casefold())

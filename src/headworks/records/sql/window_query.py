@@ -18,10 +18,10 @@ from typing import Any
 
 from headworks.errors import Refused, Unavailable
 from headworks.model.field_types import BOOLEAN, JSON, JSON_NULL, FieldType
-from headworks.records.sql.aggregates import original_name
 from headworks.records.sql.clauses import clauses_of
 from headworks.records.sql.comparisons import UNCONVERTED, Comparisons, StringColumns, register_conversions
 from headworks.records.sql.coverage import Coverage, missing_field_warnings
+from headworks.records.sql.divisions import Divisions, column_name, compilable
 from headworks.records.sql.expressions import usage_of
 from headworks.records.sql.functions import connect
 from headworks.records.sql.results import window_records
@@ -40,16 +40,18 @@ _STORAGE_ERRORS = (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CAN
 class WindowQuery:
     """A query over the records of a window. Not thread-safe, but other threads may read `warnings`."""
 
-    def __init__(self, sql: str) -> None:
+    def __init__(self, sql: str, *, edition: int = 1) -> None:
         self._sql = normalized(sql)
         self._statements: dict[tuple[str, ...], str] = {}
-        self._reader = RowReader(sql, on_strings=self._statements.clear)
+        self._reader = RowReader(sql, on_strings=self._statements.clear, edition=edition)
         self._originals = self._original_columns()
         self._required = missing_columns(self._sql, METADATA_COLUMNS)
         self._database = connect("")
         self._database.execute(f"pragma cache_size = -{CACHE_KB}")
         self._reader.aggregates.register(self._database.create_function)
         register_conversions(self._database.create_function, self._reader.warn)
+        self._divisions = Divisions(edition, self._statements.clear)
+        self._divisions.register(self._database.create_function)
         self._columns: dict[str, str] = {}  # by case-folded name
         self._types: dict[str, set[FieldType]] = {}
         self._coverage = Coverage(self._sql)
@@ -69,7 +71,7 @@ class WindowQuery:
     def warnings(self) -> list[str]:
         """Fields that no record has had, and values that the query probably misinterprets."""
         missing = missing_field_warnings(self._unknown | self._coverage.unknown)
-        return missing + self._coverage.warnings + self._reader.warnings
+        return missing + self._coverage.warnings + self._reader.warnings + self._divisions.warnings
 
     def run(
         self, records: Iterable[tuple[int, Record]], time_ms: int, end_ms: int | None = None
@@ -194,7 +196,7 @@ class WindowQuery:
             if getattr(error, "sqlite_errorcode", 0) & 0xFF in _STORAGE_ERRORS:
                 raise
             raise Refused(f"cannot run the query: {self._database.reason(error)}", code="sql") from error
-        columns = [original_name(column[0]) for column in cursor.description]
+        columns = [column_name(column[0]) for column in cursor.description]
         return window_records(self._sql, columns, rows, Layout(tuple(self._columns.values()), {}, types), time_ms)
 
     def _table(self, *, is_partial: bool) -> str:
@@ -220,13 +222,17 @@ class WindowQuery:
         return self._statements[key]
 
     def _rewritten(self, table: str, parameter_count: int, strings: StringColumns) -> str:
+        def is_valid(candidate: str) -> bool:
+            return compiles(self._database, _wrapped(table, candidate), parameter_count)
+
         sql = self._reader.aggregates.sql
         for original_sql in (self._stored_original, _respelled):  # a subquery does not pass hidden columns on
             rewritten = Comparisons(sql, strings, original_sql).sql
-            if rewritten == sql or compiles(self._database, _wrapped(table, rewritten), parameter_count):
-                return rewritten
+            divided = self._divisions.rewritten(rewritten, is_valid)
+            if rewritten == sql or is_valid(divided):
+                return divided
         self._reader.warn(UNCONVERTED)
-        return sql
+        return self._divisions.rewritten(sql, is_valid)
 
     def _stored_original(self, operand: Expression, index: int) -> str:
         if (column := self._originals.get(operand.column)) is None:
@@ -249,7 +255,7 @@ def _respelled(operand: Expression, _: int) -> str:
 
 
 def _wrapped(table: str, sql: str) -> str:
-    return f"with records as ({table}) select * from (\n{sql}\n)"
+    return f"with records as ({table}) select * from (\n{compilable(sql)}\n)"
 
 
 def _quoted(name: str) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from headworks.errors import Error
 from headworks.model.stages import MIXED_QUERIES, QUERY_FACT
 from headworks.records.captured_changes import change_of
+from headworks.records.sql.divisions import divides
 from headworks.stage import memory
 from headworks.stage.positions.claims import digest
 from headworks.streams.log.record_batch import Record
@@ -22,8 +23,9 @@ RETRY_S = 300.0  # each failed attempt delays the stage
 class QueryWatch:
     """Serves one delivery. Whitespace in the query is ignored."""
 
-    def __init__(self, sql: str) -> None:
-        self._digest = digest(*sql.split())
+    def __init__(self, sql: str, *, edition: int = 1) -> None:
+        meaning = [f"version {edition}"] if edition > 1 and divides(sql) else []
+        self._digest = digest(*sql.split(), *meaning)
         self._fact = ""  # empty until it has been compared
         self._retry_at = 0.0
 

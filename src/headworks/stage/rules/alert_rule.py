@@ -91,8 +91,8 @@ _decode, _encode = msgspec.msgpack.Decoder(Subject).decode, msgspec.msgpack.Enco
 class AlertRule:
     """A `Transform` from the records of a topic to the transitions of a rule. Other threads may read `alarms`."""
 
-    def __init__(self, spec: RuleSpec, topic: str) -> None:
-        self._spec, self._topic, self._sql = spec, topic, Evaluator(spec)
+    def __init__(self, spec: RuleSpec, topic: str, *, edition: int = 1) -> None:
+        self._spec, self._topic, self._sql = spec, topic, Evaluator(spec, edition=edition)
         self.store = StateStore(f"rule {digest(topic, spec.key, spec.by, spec.where, str(bool(spec.when)))}")
         self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
         self._listed_at, self._notices = dict[bytes, float](), Notices()

@@ -63,8 +63,8 @@ class BatchVerdicts(NamedTuple):
 class Evaluator(Sql):
     """The query of a rule."""
 
-    def __init__(self, spec: RuleSpec) -> None:
-        super().__init__(spec.sql)
+    def __init__(self, spec: RuleSpec, *, edition: int = 1) -> None:
+        super().__init__(spec.sql, edition=edition)
         self._spec = spec
         self._subject_columns = usage_of(normalized(f"select {spec.by or 'null'}\n")).names
         self._known_subjects = dict[tuple[Any, ...], bytes]()  # by the inputs of `by`

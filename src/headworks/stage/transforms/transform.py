@@ -18,6 +18,7 @@ from codecs import BOM_UTF8
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
@@ -115,16 +116,19 @@ class Unchanged:
 class Sql:
     """A SELECT on each record. `types`: the field types in the schema of the target."""
 
-    def __init__(self, sql: str, types: FieldTypes = NO_TYPES, lookups: Lookups | None = None) -> None:
-        self._sql, self._types, self.lookups = sql, types, lookups
-        self._query = RecordQuery(sql, types)
+    def __init__(
+        self, sql: str, types: FieldTypes = NO_TYPES, lookups: Lookups | None = None, *, edition: int = 1
+    ) -> None:
+        self.lookups = lookups
+        self._new_query = partial(RecordQuery, sql, types, edition=edition)
+        self._query = self._new_query()
         self._coverage = Coverage(self._query.sql)
 
     def _query_for(self, records: Sequence[Record]) -> RecordQuery:
         if not self._coverage.is_complete:
             self._coverage.observe(records)
         if self.lookups is not None and self.lookups.refresh():
-            self._query = RecordQuery(self._sql, self._types, self.lookups.tables, self.lookups.reload_outdated)
+            self._query = self._new_query(self.lookups.tables, self.lookups.reload_outdated)
         return self._query
 
     def apply(self, _: str, __: int, records: Sequence[Record]) -> Result:

@@ -84,6 +84,7 @@ class Platform(MergedResponse, frozen=True):
     skipped: list[str] = NONE  # tasks with `skip: true`
     stage_problems: list[str] = NONE  # not in `unmet`: a cut uplink must not fail a start, a deploy or an upgrade
     stage_warnings: list[str] = NONE
+    stage_advice: list[str] = NONE  # doubtful results of `version: 1`, which are not conditions
     store_unreachable: bool = False  # a node cannot reach the cluster store; `shared_store` has the details
     faults: list[Fault] = NONE  # problems that the state of no unit reveals
     data_warnings: list[str] = NONE  # overdue backups and unfinished service upgrades
@@ -118,6 +119,7 @@ class Platform(MergedResponse, frozen=True):
             unmet=[text for response in answers.values() for text in response.unmet],
             stage_problems=[text for response in answers.values() for text in response.stage_problems],
             stage_warnings=[text for answer in answers.values() for text in answer.stage_warnings],
+            stage_advice=of_all_nodes(lambda answer: answer.stage_advice),
             data_warnings=of_all_nodes(lambda answer: answer.data_warnings),
             offsite=[
                 msgspec.structs.replace(item, node=node) for node, answer in answers.items() for item in answer.offsite
@@ -192,8 +194,19 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         offsite=[await asyncio.to_thread(offsite_summary, Path(context.home), offsite)] if offsite else [],
         conditions=[msgspec.structs.replace(condition, details=()) for condition in conditions[:CONDITIONS_MAX]],
         **_problem_fields(conditions),
+        stage_advice=_stage_advice(context),
         skipped=sorted(name for name, unit in spec.units.items() if unit.skip) if spec is not None else [],
     )
+
+
+def _stage_advice(context: ApiContext) -> list[str]:
+    lines = (
+        f"{instance} warns: {report.advice}"
+        for instance, reports in context.unit_data.stage_targets().items()
+        for report in reports
+        if report.advice
+    )
+    return list(dict.fromkeys(lines))[:CONDITIONS_MAX]
 
 
 def _problem_fields(conditions: list[Condition]) -> dict[str, Any]:
