@@ -222,6 +222,7 @@ class Config(TypedDict):
     deployed: dict[str, str]
     rolled_back: list[str]
     schema: str
+    latest_format: int
 
 class ConfirmedLocation(TypedDict):
     number: int
@@ -260,6 +261,11 @@ class Disk(TypedDict):
 class DiskPart(TypedDict):
     name: str
     size_bytes: int
+
+class Effect(TypedDict):
+    area: str
+    text: str
+    units: list[str]
 
 class Entries(TypedDict):
     entries: list[EntryShape]
@@ -630,6 +636,7 @@ class Platform(TypedDict):
     skipped: list[str]
     stage_problems: list[str]
     stage_warnings: list[str]
+    stage_advice: list[str]
     store_unreachable: bool
     faults: list[Fault]
     data_warnings: list[str]
@@ -948,6 +955,7 @@ class SettingChange(TypedDict):
     risk: str | None
     warning: str
     from_recipe: bool
+    effects: NotRequired[list[Effect]]
 
 class SilenceShape(TypedDict):
     id: str
@@ -1038,6 +1046,7 @@ class TargetState(TypedDict):
     counts: RecordCounts | None
     missed: dict[str, int]
     missed_warning: str
+    advice: str
 
 class Topics(TypedDict):
     bootstrap: str
@@ -1052,6 +1061,8 @@ class Topics(TypedDict):
     node: str
     links: dict[str, str]
     actual: NotRequired[dict[str, dict[str, Any] | None]]
+    zone: str
+    file_version: int
     schema: str
 
 class Traffic(TypedDict):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, tzinfo
 
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
@@ -24,26 +24,27 @@ def seconds_of(text: str) -> float | None:
         return None
 
 
-def instant(text: str, now: float) -> float:
-    """Parse a duration ago (`10m`), a time of today or a date into seconds since the epoch."""
+def instant(text: str, now: float, zone: tzinfo | None = None) -> float:
+    """Parse a duration ago (`10m`), a time of today or a date into seconds since the epoch. No `zone` is local time."""
     span_s = seconds_of(text.removesuffix(" ago"))
     if span_s is not None:
         return now - span_s
-    typed = _ONE_DIGIT.sub(r"\g<1>0", _resolve_relative_day(text, now))  # 9:00
+    typed = _ONE_DIGIT.sub(r"\g<1>0", _resolve_relative_day(text, now, zone))  # 9:00
     if _TIME.match(typed):
-        typed = f"{datetime.fromtimestamp(now):%Y-%m-%d} {typed}"
+        typed = f"{datetime.fromtimestamp(now, zone):%Y-%m-%d} {typed}"
     if _DATE.match(typed):  # otherwise `12-20`, `2027` and `2026-12` would parse as times of today
         with suppress(ValueError):
-            return datetime.fromisoformat(typed).timestamp()
+            moment = datetime.fromisoformat(typed)
+            return moment.replace(tzinfo=moment.tzinfo or zone).timestamp()
     raise Refused(f"cannot parse {text!r} as a time", hint="use `10m`, `2h30m`, `14:05` or `2026-05-01 08:00`")
 
 
-def _resolve_relative_day(text: str, now: float) -> str:
+def _resolve_relative_day(text: str, now: float, zone: tzinfo | None = None) -> str:
     """Replace the day in a string such as `yesterday 18:00` with its date."""
     day, _, time = text.strip().partition(" ")
     if day not in _DAYS:
         return text.strip()
-    return f"{datetime.fromtimestamp(now) + timedelta(days=_DAYS[day]):%Y-%m-%d} {time}".strip()
+    return f"{datetime.fromtimestamp(now, zone) + timedelta(days=_DAYS[day]):%Y-%m-%d} {time}".strip()
 
 
 def ahead(text: str, now: float) -> float:
@@ -81,10 +82,10 @@ def last_moment(text: str, now: float) -> float:
     return instant(f"{text} 23:59:59" if len(text) == 10 and text.count("-") == 2 else text, now)
 
 
-def clock(at: float | None, *, now: float | None = None) -> str:
-    """Format an instant in local time, with the date unless it is today."""
+def clock(at: float | None, *, now: float | None = None, zone: tzinfo | None = None) -> str:
+    """Format an instant in a zone or in local time, with the date unless it is today."""
     if at is None:
         return "-"
-    moment = datetime.fromtimestamp(at)
-    same_day = now is not None and datetime.fromtimestamp(now).date() == moment.date()
+    moment = datetime.fromtimestamp(at, zone)
+    same_day = now is not None and datetime.fromtimestamp(now, zone).date() == moment.date()
     return moment.strftime("%H:%M:%S" if same_day else "%Y-%m-%d %H:%M:%S")

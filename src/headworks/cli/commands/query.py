@@ -14,7 +14,7 @@ from headworks.cli.options import output_options
 from headworks.cli.remote.policy import check_topic
 from headworks.errors import Refused
 from headworks.extras import install_command, is_installed
-from headworks.operations.times import instant
+from headworks.operations.platform_zone import zone_of
 
 
 @click.command()
@@ -29,7 +29,7 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     """Run a SQL query over topics and Parquet targets.
 
     SQL is one SELECT statement in DuckDB's dialect. A table is a topic, or the name of a stage with a Parquet target.
-    `history.TOPIC` is a topic together with its archive.
+    `history.TOPIC` is a topic together with its archive. With `version: 2`, times are in the platform's `zone`.
 
     \b
     Examples:
@@ -49,13 +49,17 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     from headworks.operations.query import engine, scan, tables
 
     now, period = time.time(), scan.ALL_TIME
+    zone = zone_of(cli.client())
+    warnings: list[str] = []
     if start is not None:
-        period = range(round(instant(start, now) * 1000), period.stop)
+        period = range(round(zone.instant(start, now, warnings.append) * 1000), period.stop)
     if until is not None:
-        period = range(period.start, round(instant(until, now) * 1000))
+        period = range(period.start, round(zone.instant(until, now, warnings.append) * 1000))
     if not period:
         raise Refused("cannot run the query: the time range is empty", hint="set --from to a time before --until")
     with tempfile.TemporaryDirectory(prefix="hw-query-") as scratch:
         catalog = tables.TableCatalog(cli.client, cli.message, Path(scratch), scan.Scan(period))
+        for warning in warnings:
+            catalog.warn(warning)
         consume = query_output.print_csv if as_csv else partial(query_output.show, cli)
-        engine.run(sql, catalog, memory, consume, guard=check_topic if cli.is_restricted else None)
+        engine.run(sql, catalog, memory, consume, guard=check_topic if cli.is_restricted else None, zone=zone)

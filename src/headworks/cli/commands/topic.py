@@ -275,12 +275,15 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
     Stop the group's consumers first. Without --yes, this is a dry run.
     """
     from headworks.cli.topics.manage import reset_group, reset_view
+    from headworks.operations.platform_zone import zone_of
+    from headworks.operations.topics.positions import parse_position
 
     name = _own_name(cli, name)
     with ExitStack() as stack:
         with as_platform():  # an operator may move offsets, but not start the broker
             cluster, _ = stack.enter_context(connected(cli.client()))
-        response = reset_group(cluster, target, cli.client() if yes else None, group=group, name=name)
+        position = parse_position(target, zone_of(cli.client()), cli.message)
+        response = reset_group(cluster, position, cli.client() if yes else None, group=group, name=name)
     cli.show(response, reset_view)
     if all(partition["from"] is None for partition in response["partitions"]):
         done = " and will start at these offsets" if yes else ""

@@ -14,7 +14,6 @@ from headworks.client.responses import Topics
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
-from headworks.operations.topics.positions import parse_position
 from headworks.operations.topics.records import partitions_of
 from headworks.streams.client import group_offsets, groups, topics
 from headworks.streams.client.embedded import EmbeddedClient
@@ -27,11 +26,13 @@ MOVE_S_MAX = 60.0
 POLL_S = 0.2
 
 
-def reset_group(cluster: KafkaClient, target: str, client: Client | None, *, group: str, name: str) -> Answer:
+def reset_group(
+    cluster: KafkaClient, position: tuple[int, int | None], client: Client | None, *, group: str, name: str
+) -> Answer:
     """Return `hw.reset/1`, a group's old and new offsets. They are committed only if `client` is given."""
     partitions_of(cluster, name)
     group_offsets.check_movable(group)
-    time_ms, offset = parse_position(target)
+    time_ms, offset = position
     old, new = cluster.offsets_and_lost(group)[0], group_offsets.offsets_at(cluster, name, time_ms, offset)
     if client is not None:
         try:  # the system process records who moved the offsets

@@ -7,6 +7,7 @@ import json
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from datetime import tzinfo
 from fnmatch import fnmatchcase
 from io import BufferedReader
 from itertools import islice
@@ -20,6 +21,7 @@ from headworks.errors import NotFound, Refused
 from headworks.foundation.control_characters import escape_controls, escape_json_controls
 from headworks.foundation.sizes import pluralize
 from headworks.model.predicate import parse
+from headworks.operations.platform_zone import zone_of
 from headworks.operations.times import clock
 from headworks.operations.topics.as_read import TopicReader
 from headworks.operations.topics.positions import parse_position
@@ -90,18 +92,19 @@ def show_records(
     if choice.until is not None and (choice.follow or choice.group):
         other = "--follow" if choice.follow else "--group"
         raise Refused(f"cannot use --until with {other}", hint="use --until only to read a range of existing records")
+    zone = zone_of(cli.client())
     if choice.group:
-        _read_as_member(cli, cluster, name, choice, topics_info=topics_info)
+        _read_as_member(cli, cluster, name, choice, topics_info=topics_info, zone=zone.in_effect)
         return
     partitions = [item for item in partitions_of(cluster, name) if choice.partition in (None, item[1])]
     if not partitions:
         raise NotFound(f"cannot find partition {choice.partition} of {name}")
     test, ends = choice.test, cluster.offsets(partitions, END)
     if choice.until is not None:
-        before = group_offsets.offsets_at(cluster, name, *parse_position(choice.until))
+        before = group_offsets.offsets_at(cluster, name, *parse_position(choice.until, zone, cli.message))
         ends = {item: min(end, before[item]) for item, end in ends.items()}
     if choice.start is not None:
-        time_ms, offset = parse_position(choice.start)
+        time_ms, offset = parse_position(choice.start, zone, cli.message)
         starts = {
             item: at
             for item, at in group_offsets.offsets_at(cluster, name, time_ms, offset).items()
@@ -128,13 +131,13 @@ def show_records(
         cli.show({"schema": "hw.records/1", "records": records}, lambda *_: [])
         return
     with until_output_closes():
-        print_records(cli, name, selected, choice.raw)
+        print_records(cli, name, selected, choice.raw, zone.in_effect)
         if choice.follow and choice.start is None:
-            print_records(cli, name, chosen(follow_records(cluster, dict(ends), None)), choice.raw)
+            print_records(cli, name, chosen(follow_records(cluster, dict(ends), None)), choice.raw, zone.in_effect)
 
 
 def _read_as_member(
-    cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, topics_info: Topics
+    cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, topics_info: Topics, zone: tzinfo | None
 ) -> None:
     """Print the group's unread records. Offsets are committed only for records that have been handled."""
     group = str(choice.group)
@@ -159,7 +162,7 @@ def _read_as_member(
                     cli.message(f"record {written.offset} of {name} was dead-lettered: {error.message}", "yellow")
                     continue
                 if test is None or test(partition, record):
-                    print_records(cli, name, [(partition, record)], choice.raw)
+                    print_records(cli, name, [(partition, record)], choice.raw, zone)
                     remaining -= 1
                 if not remaining:
                     member.places[name, partition] = record.offset + 1
@@ -170,7 +173,9 @@ def _read_as_member(
                 return
 
 
-def print_records(cli: CliContext, name: str, records: Iterable[tuple[int, Record]], raw: bool) -> None:
+def print_records(
+    cli: CliContext, name: str, records: Iterable[tuple[int, Record]], raw: bool, zone: tzinfo | None = None
+) -> None:
     """Print (partition, record) pairs in the requested format."""
     display = cli.display()
     for partition, record in records:
@@ -180,15 +185,15 @@ def print_records(cli: CliContext, name: str, records: Iterable[tuple[int, Recor
         elif cli.form in ("json", "jsonl"):
             print_lines([escape_json_controls(RecordFields(partition, record).line(name).decode())])
         else:
-            print_lines([line_of(partition, record, display)])
+            print_lines([line_of(partition, record, display, zone)])
 
 
-def line_of(partition: int, record: Record, display: Display) -> str:
+def line_of(partition: int, record: Record, display: Display, zone: tzinfo | None = None) -> str:
     """Format a record as one human-readable line."""
     value = "(deleted)" if record.value is None else _data_text(record.value, display)
     key = "" if record.key is None else display.paint(_data_text(record.key, display), "cyan") + "  "
     at = f"{partition}@{record.offset}".ljust(8)
-    timestamp = clock(record.timestamp_ms / 1000, now=display.now)
+    timestamp = clock(record.timestamp_ms / 1000, now=display.now, zone=zone)
     return cut(f"{display.paint(f'{timestamp}  {at}', 'dim')}  {key}{value}".replace("\n", "\\n"), display.width)
 
 

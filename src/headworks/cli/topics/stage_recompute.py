@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import time
+from datetime import tzinfo
+from functools import partial
 
 import click
 
@@ -12,7 +14,8 @@ from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
-from headworks.operations.times import clock, instant
+from headworks.operations.platform_zone import PlatformZone, zone_of
+from headworks.operations.times import clock
 
 
 @click.command()
@@ -51,35 +54,40 @@ def recompute(
 
     if (resume or abort) and (name or start or end or targets or archive or resume == abort):
         raise click.UsageError("use either --resume or --abort, without a stage or a range")
+    zone = zone_of(cli.client())
+    view = partial(_view, zone=zone.in_effect)
     if abort:
         procedure.abort(cli.client(), cli.message)
         text = "aborted the recompute; targets that it had replaced keep the new rows"
         cli.show({"schema": "hw.recompute/1", "done": False}, lambda *_: [text])
     elif resume:
-        cli.show(procedure.resume(cli.client(), cli.message, force=force), _view)
+        cli.show(procedure.resume(cli.client(), cli.message, force=force), view)
     elif name and start:
-        start_ms, end_ms = None if start == "earliest" else _past_ms(start), None if end is None else _past_ms(end)
-        order = Order(name, start_ms, end_ms, tuple(map(shown_address, targets)), archive, force)
-        cli.show(procedure.recompute(cli.client(), order, cli.message, confirmed=yes), _view)
+        start_ms = None if start == "earliest" else _past_ms(cli, start, zone)
+        end_ms = None if end is None else _past_ms(cli, end, zone)
+        order = Order(name, start_ms, end_ms, tuple(map(shown_address, targets)), archive, force, zone)
+        cli.show(procedure.recompute(cli.client(), order, cli.message, confirmed=yes), view)
         if not yes:
             cli.message("nothing was changed; add --yes to replace the rows")
     else:
         raise click.UsageError("specify a stage and --from, for example `hw stage recompute energy --from 3d`")
 
 
-def _past_ms(text: str) -> int:
+def _past_ms(cli: CliContext, text: str, zone: PlatformZone) -> int:
     now = time.time()
-    if not 0 <= (seconds := instant(text, now)) <= now:
+    seconds = zone.instant(text, now, lambda warning: cli.message(warning, "yellow"))
+    if not 0 <= seconds <= now:
         raise Refused(f"cannot use {text[:80]!r}: the time is not between 1970 and now", hint="use a time such as `3d`")
     return int(seconds * 1000)
 
 
-def _view(response: Answer, display: Display) -> list[str]:
-    start = clock(response["from"]) if response["from"] else "the first record"
+def _view(response: Answer, display: Display, zone: tzinfo | None) -> list[str]:
+    start = clock(response["from"], zone=zone) if response["from"] else "the first record"
+    end = clock(response["until"], zone=zone)
     targets, is_done = response["targets"], response["done"]
     rows = [[item["stage"], item["target"], f"{item['rows_before']:,}", f"{item['rows_after']:,}"] for item in targets]
     return [
-        f"{'replaced' if is_done else 'would replace'} the rows from {start} until {clock(response['until'])}",
+        f"{'replaced' if is_done else 'would replace'} the rows from {start} until {end}",
         *columns(["STAGE", "TARGET", "OLD ROWS", "NEW ROWS"], rows, display),
         *(f"{item['target']} rejected {pluralize(item['rejected'], 'result')}" for item in targets if item["rejected"]),
         *(f"not corrected: {item['target']} ({item['reason']})" for item in response["uncorrected"]),

@@ -6,7 +6,6 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from copy import deepcopy
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -15,8 +14,10 @@ import pyarrow as pa
 
 from headworks.errors import Error, Refused
 from headworks.model.device_values import example
-from headworks.operations.query.scan import ALL_TIME, expressions, narrowed, needed_keys, select_of
+from headworks.operations.platform_zone import PlatformZone
+from headworks.operations.query.scan import ALL_TIME, expressions, narrowed, needed_keys, select_of, unqualified
 from headworks.operations.query.tables import Files, TableCatalog, stored_columns
+from headworks.operations.query.time_zone import set_zone, zone_warning
 from headworks.stage.archives.parquet_columns import exact_type
 
 FETCH_ROWS = 2048
@@ -24,6 +25,7 @@ TIME_MS_MAX = 9 * 10**15  # DuckDB counts microseconds in 64 bits
 NESTED = ("list", "array", "struct", "map")
 _ORDERING = dict.fromkeys(("min", "max", "median"), 0) | dict.fromkeys(("arg_min", "arg_max", "min_by", "max_by"), 1)
 Guard = Callable[[str], None]
+_UTC = PlatformZone()
 _SETTINGS = ("autoinstall_known_extensions", "autoload_known_extensions")
 
 
@@ -37,29 +39,35 @@ class Result(NamedTuple):
 
 
 def run(
-    sql: str, catalog: TableCatalog, memory: str, consume: Callable[[Result], None], *, guard: Guard | None = None
+    sql: str,
+    catalog: TableCatalog,
+    memory: str,
+    consume: Callable[[Result], None],
+    *,
+    guard: Guard | None = None,
+    zone: PlatformZone = _UTC,
 ) -> None:
     """Pass the result to `consume`, which must read all rows before it prints any, because reading can still fail.
 
     A narrowed scan can lack a column, or infer another type for it. If the statement fails, it gets a full scan.
     With a `guard`, which must accept the name of each table, the statement can open no other files.
     """
-    requested = catalog.scan
+    requested, warnings = catalog.scan, list(catalog.warnings)
     try:
-        with _result(sql, catalog, memory, may_narrow=guard is None, guard=guard) as result:
+        with _result(sql, catalog, memory, zone, may_narrow=guard is None, guard=guard) as result:
             consume(result)
     except Refused as error:
         is_narrowed = catalog.scan != requested or catalog.has_skipped_keys
         if not is_narrowed or not isinstance(error.__cause__, duckdb.Error):
             raise
-        catalog.scan, catalog.warnings = requested, []
-        with _result(sql, catalog, memory, may_narrow=False, guard=guard) as result:
+        catalog.scan, catalog.warnings = requested, warnings
+        with _result(sql, catalog, memory, zone, may_narrow=False, guard=guard) as result:
             consume(result)
 
 
 @contextmanager
 def _result(
-    sql: str, catalog: TableCatalog, memory: str, *, may_narrow: bool, guard: Guard | None = None
+    sql: str, catalog: TableCatalog, memory: str, zone: PlatformZone, *, may_narrow: bool, guard: Guard | None = None
 ) -> Iterator[Result]:
     if not re.fullmatch(r"[1-9]\d{0,5}(\.\d+)? ?[MG](i?B)?", memory, re.ASCII | re.IGNORECASE):
         raise Refused(f"cannot parse --memory {memory[:40]!r}", hint="use a size such as 512MB or 2GB")
@@ -68,7 +76,8 @@ def _result(
     config: dict[str, Any] = {"memory_limit": memory, "temp_directory": str(catalog.scratch / "spill")}
     try:
         with closing(catalog), duckdb.connect(config=config | dict.fromkeys(_SETTINGS, False)) as database:
-            database.execute("set TimeZone = 'UTC'; set enable_progress_bar = 0; set python_enable_replacements = 0")
+            database.execute("set enable_progress_bar = 0; set python_enable_replacements = 0")
+            set_zone(database, zone)
             database.begin()
             tree = _parse(database, sql)
             if may_narrow:
@@ -87,6 +96,8 @@ def _result(
                 database.execute("set enable_external_access = false; set lock_configuration = true")
             relation = database.sql(sql)
             _warn_of_string_order(database, catalog, tree, views)
+            if warning := zone_warning(database, tree, views, zone):
+                catalog.warn(warning)
             types: list[str] = [column.id for column in relation.types]
             casts = [f"{'to_json' * (kind in NESTED)}(#{index})::varchar" for index, kind in enumerate(types, 1)]
             texts = database.execute(f"select {', '.join(casts)} from query(?)", [sql])
@@ -190,9 +201,7 @@ def _warn_of_string_order(
         function, arguments = node.get("function_name"), node.get("arguments") or node.get("children", ())
         if function not in _ORDERING or len(arguments) <= _ORDERING[function]:
             continue
-        operand = deepcopy(next(expressions(arguments[_ORDERING[function]])))
-        for reference in expressions(operand):
-            del reference.get("column_names", [])[:-1]  # the table's alias
+        operand = unqualified(next(expressions(arguments[_ORDERING[function]])))
         is_reported = catalog.mixed.intersection(map(str.lower, operand.get("column_names", ())))
         for view in () if is_reported else views:
             if text := _number_in_string(database, operand, view):

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import suppress
+from copy import deepcopy
 from typing import Any, NamedTuple
 
 import duckdb
@@ -122,6 +123,14 @@ def select_of(database: duckdb.DuckDBPyConnection, expression: Any) -> str:
     tree = json.loads(database.execute("select json_serialize_sql('select 1')").fetchall()[0][0])
     tree["statements"][0]["node"]["select_list"] = [expression | {"alias": "bound"}]
     return str(database.execute("select json_deserialize_sql(?::json)", [json.dumps(tree)]).fetchall()[0][0])
+
+
+def unqualified(expression: Any) -> Any:
+    """A copy without the aliases of tables, which can be evaluated on a view."""
+    copy = deepcopy(expression)
+    for reference in expressions(copy):
+        del reference.get("column_names", [])[:-1]
+    return copy
 
 
 def expressions(node: Any) -> Iterator[Any]:

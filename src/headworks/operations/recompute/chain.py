@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from headworks.errors import Conflict, Refused
+from headworks.operations.platform_zone import PlatformZone
 from headworks.operations.times import clock
 from headworks.stage.recompute.messages import (
     OVERTAKEN,
@@ -34,6 +35,7 @@ class Order(msgspec.Struct, frozen=True):
     targets: tuple[str, ...] = ()
     archive: bool = False
     force: bool = False
+    zone: PlatformZone = PlatformZone()  # of the times in messages
 
 
 class Superseded(NamedTuple):
@@ -127,12 +129,15 @@ class Chain:
             yield run(StepRequest("compare", period, is_truncated, closed_ms=closed_ms))
             closed_by_topic |= dict.fromkeys(job.spec.target_topics, mark.closed_ms or closed_ms)
 
+    def _clock(self, time_ms: int) -> str:
+        return clock(time_ms / 1000, zone=self._order.zone.in_effect)
+
     def _end_ms(self, marks: Sequence[Report], grids: Sequence[WindowGrid]) -> int:
         finished_ms = int(time.time() * 1000) - self._late_ms()
         if self._order.end_ms is None:
             return round_down(min(finished_ms, *(mark.pending_ms for mark in marks)), grids)
         if (end_ms := round_up(self._order.end_ms, grids)) > finished_ms:
-            message = f"cannot recompute until {clock(end_ms / 1000)}: records can still arrive for that time"
+            message = f"cannot recompute until {self._clock(end_ms)}: records can still arrive for that time"
             raise Refused(message, hint="omit --until to include all finished windows")
         return end_ms
 
@@ -145,13 +150,13 @@ class Chain:
         first_ms = round_up(complete_ms + self._late_ms() + round(shift_s * 1000), grids) if complete_ms else 0
         start_ms = first_ms if self._order.start_ms is None else round_down(self._order.start_ms, grids)
         if start_ms < first_ms:
-            start, first = clock(start_ms / 1000), clock(first_ms / 1000)
+            start, first = self._clock(start_ms), self._clock(first_ms)
             raise Refused(
                 f"cannot recompute from {start}: the input is complete only from {first}",
                 hint="use `--from earliest`" + ("" if self._order.archive else ", or add --archive"),
             )
         if start_ms >= end_ms:
-            message = f"cannot recompute from {clock(start_ms / 1000)}: the range ends at {clock(end_ms / 1000)}"
+            message = f"cannot recompute from {self._clock(start_ms)}: the range ends at {self._clock(end_ms)}"
             raise Refused(message, hint="it cannot include open windows or undelivered records; see `hw topic lag`")
         return TimeRange(start_ms, end_ms)
 

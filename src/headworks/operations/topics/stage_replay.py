@@ -25,6 +25,7 @@ from headworks.names import short
 from headworks.native.accounts import account_named, account_of, effective_uid, groups_of
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.listener import Reporter
+from headworks.operations.platform_zone import PlatformZone
 from headworks.operations.topics.positions import parse_position
 from headworks.records.sql.statements import state_references
 from headworks.stage.replay import LATEST, STORED, Outcome, Replay
@@ -52,7 +53,9 @@ def move_positions(
     if not SOURCES[parse_address(spec.source).kind].replayable:
         hint = "replay a stage that reads its topic instead"
         raise Refused(f"cannot replay {name}: its source cannot be read again", hint=hint)
-    in_topic = parse_position(start) if parse_address(spec.source).in_kafka and start != STORED else None
+    in_topic = None
+    if parse_address(spec.source).in_kafka and start != STORED:
+        in_topic = parse_position(start, PlatformZone(platform.zone, platform.edition), report)
     home = stage_history.stage_home(client.home, stage_history.load(client.home), platform.name, unit)
     request = Replay(spec, home, start, in_topic, allows_partial_windows=partial_windows)
     outcome = _run(client.home, unit, launch, request)

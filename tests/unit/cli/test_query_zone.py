@@ -1,0 +1,152 @@
+"""Queries and the times of options in the platform's zone, compared with `zoneinfo`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from headworks.errors import Refused
+from headworks.operations.platform_zone import PlatformZone
+from headworks.operations.query import engine
+from headworks.operations.query.scan import Scan
+from headworks.operations.query.tables import TableCatalog
+from headworks.operations.times import instant
+
+BERLIN, IGNORED = PlatformZone("Europe/Berlin", 2), PlatformZone("Europe/Berlin", 1)
+TIMES = [datetime(2025, 12, 31, tzinfo=UTC) + timedelta(minutes=30 * step) for step in range(48 * 367)]
+Query = Callable[[str, PlatformZone], tuple[list[Any], list[str]]]
+
+
+@pytest.fixture(scope="module")
+def query(tmp_path_factory: pytest.TempPathFactory) -> Query:
+    path = tmp_path_factory.mktemp("zone") / "year.parquet"
+    columns = {"time": TIMES, "day": [moment.date() for moment in TIMES], "v": [1] * len(TIMES)}
+    pq.write_table(pa.table(columns), path, row_group_size=2048)
+
+    class OneFile(TableCatalog):
+        def files(self, schema: str, name: str) -> list[list[Path]]:
+            return [[path]]
+
+    def run(sql: str, zone: PlatformZone) -> tuple[list[Any], list[str]]:
+        catalog, rows = OneFile(None, lambda *_: None, path.parent, Scan()), []
+        engine.run(sql, catalog, "256MB", lambda result: rows.extend(result.rows), zone=zone)
+        return rows, catalog.warnings
+
+    return run
+
+
+def counts(zone: str, form: str, shift_h: int = 0) -> dict[str, str]:
+    labels = (f"{moment.astimezone(ZoneInfo(zone)) - timedelta(hours=shift_h):{form}}" for moment in TIMES)
+    return {label: str(count) for label, count in Counter(labels).items()}
+
+
+@pytest.mark.parametrize("zone", ["America/New_York", "Asia/Kolkata", "UTC"])
+def test_days_follow_any_zone(query: Query, zone: str) -> None:
+    rows, _ = query("select time_bucket('1 day', time)::date, count(*) from t group by 1", PlatformZone(zone, 2))
+    assert dict(rows) == counts(zone, "%Y-%m-%d")
+
+
+@pytest.mark.parametrize(
+    ("label", "form", "shift_h"),
+    [
+        ("time::date", "%Y-%m-%d", 0),
+        ("date_trunc('month', time)::timestamp", "%Y-%m-01 00:00:00", 0),
+        ("time_bucket('1 day', time)::timestamp", "%Y-%m-%d 00:00:00", 0),
+        ("time_bucket(interval 1 month, time)::timestamp", "%Y-%m-01 00:00:00", 0),
+        ("time_bucket('1 day', time, interval 6 hour)::timestamp", "%Y-%m-%d 06:00:00", 6),
+        ("time_bucket('1 day', time, timestamptz '2026-07-01 06:00')::timestamp", "%Y-%m-%d 06:00:00", 6),
+        ("time_bucket('1 day', time, timestamp '2026-07-01 06:00')::timestamp", "%Y-%m-%d 06:00:00", 6),
+        ("time_bucket('1 day', time::timestamp)", "%Y-%m-%d 00:00:00", 0),
+        ("time_bucket('1 day', time::timestamp, interval 6 hour)", "%Y-%m-%d 06:00:00", 6),
+        ("time_bucket('1 month', time::date)", "%Y-%m-01", 0),
+    ],
+)
+def test_days_and_months_follow_the_zone(query: Query, label: str, form: str, shift_h: int) -> None:
+    rows, warnings = query(f"select {label}, count(*) from t group by 1", BERLIN)
+    assert dict(rows) == counts(BERLIN.name, form, shift_h) and not warnings
+
+
+def test_a_bucket_can_be_shorter_or_have_its_own_zone(query: Query) -> None:
+    assert query("select distinct count(*) from t group by time_bucket('1 hour', time)", BERLIN)[0] == [("2",)]
+    day = "(time_bucket('1 day', time, 'Asia/Tokyo') at time zone 'Asia/Tokyo')"
+    rows, _ = query(f"select {day}, count(*) from t group by 1", BERLIN)
+    assert dict(rows) == counts("Asia/Tokyo", "%Y-%m-%d 00:00:00")
+
+
+@pytest.mark.parametrize(("day", "hours"), [("2026-01-01", 24), ("2026-03-29", 23), ("2026-10-25", 25)])
+def test_a_narrowed_scan_has_the_whole_local_day(query: Query, day: str, hours: int) -> None:
+    for condition in (f"time >= '{day}' and time < date '{day}' + interval 1 day", f"time::date = '{day}'"):
+        assert query(f"select count(*) from t where {condition}", BERLIN)[0] == [(str(2 * hours),)]
+
+
+def test_printed_times_are_local_and_unambiguous(query: Query) -> None:
+    texts = [text for (text,) in query("select time from t order by time", BERLIN)[0]]
+    assert list(map(datetime.fromisoformat, texts)) == TIMES
+    assert {"2026-10-25 02:30:00+02", "2026-10-25 02:30:00+01"} <= {*texts}
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "select time::date from t",
+        "select date_trunc('month', r.time) from t r",
+        "select extract(hour from time) from t",
+        "select strftime(max(time), '%d') from t",
+        "select time_bucket('1 day', time) from t",
+        "select v from t where time >= '2026-05-01'",
+        "select v from t where time between date '2026-05-01' and now()",
+        "select v from t where time < timestamptz '2026-05-01 08:00'",
+        "select v from t where day = current_date",
+        "with renamed as (select time as moment from t) select moment::date from renamed",
+    ],
+)
+def test_version_1_stays_in_utc_and_warns(query: Query, sql: str) -> None:
+    rows, warnings = query(sql, IGNORED)
+    assert query(sql, PlatformZone()) == (rows, [])
+    assert len(warnings) == 1 and "in UTC, not in Europe/Berlin" in warnings[0]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "select *, time::varchar, epoch(time) from t where v > 0 limit 1",
+        "select max(date_trunc('hour', time)), max(time_bucket('5 minutes', time)) from t",
+        "select max((time at time zone 'Europe/Berlin')::date) from t",
+        "select max(time_bucket('1 day', time, 'Europe/Berlin')) from t",
+        "select count(*) from t where time > '2026-05-01 00:00:00+02' and time > now() - interval 1 hour",
+        "select max(month(day)) from t where day > '2026-05-01' and v in (select 1)",
+    ],
+)
+def test_version_1_is_silent_if_the_zone_does_not_matter(query: Query, sql: str) -> None:
+    assert not query(sql, IGNORED)[1]
+
+
+def test_a_zone_that_duckdb_lacks_is_refused(query: Query) -> None:
+    with pytest.raises(Refused, match="does not have the time zone Mars/Olympus"):
+        query("select 1", PlatformZone("Mars/Olympus", 2))
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("2026-01-20", "2026-01-19T23:00Z"),
+        ("2026-07-01 08:00", "2026-07-01T06:00Z"),
+        ("2026-07-01 08:00Z", "2026-07-01T08:00Z"),
+        ("0:15", "2026-03-29T22:15Z"),
+        ("yesterday", "2026-03-28T23:00Z"),
+        ("1h", "2026-03-29T21:30Z"),
+    ],
+)
+def test_the_time_of_an_option_is_in_the_zone(text: str, expected: str) -> None:
+    now, warnings = datetime.fromisoformat("2026-03-29T22:30Z").timestamp(), []
+    assert BERLIN.instant(text, now, warnings.append) == datetime.fromisoformat(expected).timestamp() and not warnings
+    assert PlatformZone("Pacific/Chatham", 1).instant(text, now, warnings.append) == instant(text, now)
+    assert len(warnings) == (not text.endswith(("Z", "h")))
