@@ -131,6 +131,7 @@ nav:
       - operations/troubleshooting.md
   - Reference:
       - reference/configuration.md
+      - reference/file-versions.md
       - reference/command-line.md
       - reference/exit-codes.md
       - reference/api.md

@@ -50,7 +50,5 @@ def with_file_lines(cli: CliContext, plan: list[str]) -> list[str]:
 
 
 def next_step(cli: CliContext, command: str) -> str:
-    """The last line of a plan that has changes."""
-    if cli.working_copy and cli.working_copy.obstacle:
-        return f"this plan cannot be applied, because {cli.working_copy.obstacle}"
+    """The last line of a plan that has changes and can be applied."""
     return f"{'an administrator can ' if cli.is_restricted else ''}run `{command}` to apply this plan"

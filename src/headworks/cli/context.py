@@ -21,7 +21,7 @@ from headworks.client import OUTAGE_TIMEOUT_S, Client, Shape
 from headworks.client.find_home import find_home, label
 from headworks.client.responses import Unreachable
 from headworks.client.waiting import trouble_of
-from headworks.errors import Unavailable
+from headworks.errors import Error, Unavailable
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import json_text, one_line, terminal_line
 from headworks.home import Layout
@@ -47,7 +47,7 @@ class SentConfig(Protocol):
     author: str
     steps: dict[str, str]
     at_risk: list[str]
-    obstacle: str
+    obstacle: Error | None
     typed: tuple[str | None, tuple[str, ...]]
 
     def load(self) -> Loaded: ...

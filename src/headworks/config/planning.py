@@ -85,7 +85,7 @@ _PARTS = {  # nested spec field → configuration key
 }
 _DAILY = re.compile(r"(?:(\d+) )?(\d+) (\d+) \* \* \*")  # the cron expression of a time of day
 _TOPIC_KEYS = {"retention_s": "retention", "retention_bytes": "retention.size", "backoff_s": "backoff"}
-_STAGE_KEYS = {"source": "from", "targets": "to", "program": "command", "devices": "hosts"}
+_STAGE_KEYS = {"source": "from", "targets": "to", "program": "command", "devices": "hosts", "edition": "version"}
 _BYPASSED = ("sql", "program", "plugin", "window_s")  # the settings that `bypass: true` removes from a stage
 TEXT_MAX = 60  # characters of a value in a reason
 CONTEXT_CHARS = 20  # shown before the first difference of two long values
@@ -279,6 +279,8 @@ def _topic_settings(topic: TopicSpec) -> dict[str, Any]:
 def _change(old: UnitSpec | None, new: UnitSpec) -> Change:
     if old is None:
         return Change(new.full_name, "create", (), ("newly declared",))
+    if old.stage and new.stage and old.stage.behaviours == new.stage.behaviours:  # the version has no effect on it
+        old = msgspec.structs.replace(old, stage=msgspec.structs.replace(old.stage, edition=new.stage.edition))
     ignored = NOT_COMPARED | ({"version"} if old.content and new.content else set())  # only the content counts
     fields = [
         name for name in new.__struct_fields__ if name not in ignored and getattr(old, name) != getattr(new, name)
@@ -345,7 +347,7 @@ def _explain_stage(old: StageSpec, new: StageSpec, omitted: tuple[str, ...]) -> 
         yield "other stages in its chain changed"
     for name in new.__struct_fields__:
         key, before, after = _STAGE_KEYS.get(name, name), getattr(old, name), getattr(new, name)
-        if before == after or name in ("wiring", "instances", *omitted):
+        if before == after or name in ("wiring", "instances", "behaviours", *omitted):
             continue
         if key in ("from", "to"):
             before, after = (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 Risk = Literal["data", "protection"]
 # accepted: carried out in the background. started: `hw` does not see the result. interrupted: the result is unknown.
@@ -12,11 +12,23 @@ Outcome = Literal["done", "accepted", "started", "refused", "failed", "interrupt
 SUCCESSES = ("done", "accepted", "started")
 
 
+class Effect(Struct, frozen=True):
+    """A behaviour that changes with a file's `version`. `units` may include topics, and is empty for the platform."""
+
+    area: str
+    text: str
+    units: list[str]
+
+    def __str__(self) -> str:
+        return f"{', '.join(self.units)}: {self.text}" if self.units else self.text
+
+
 class SettingChange(Struct, frozen=True):
     """One changed setting of a unit, topic or volume (`subject`), or of the platform.
 
     The values are redacted, so they may be equal; null means unset. `risk` marks a change that endangers data or
     removes protection, and `warning` explains it. `from_recipe` marks the details of a new unit with `use:`.
+    Only the `version` of a file has `effects`.
     """
 
     key: str
@@ -26,6 +38,7 @@ class SettingChange(Struct, frozen=True):
     risk: Risk | None = None
     warning: str = ""
     from_recipe: bool = False
+    effects: list[Effect] | UnsetType = UNSET
 
     @property
     def is_release_content(self) -> bool:

@@ -15,11 +15,13 @@ import re
 from collections.abc import Iterable, Iterator
 from dataclasses import KW_ONLY, dataclass
 from functools import cache
-from typing import Any, NamedTuple, get_args
+from typing import Any, Literal, NamedTuple, get_args
 
 import msgspec
 
 PREVIEW = "0.0.0"  # stands for the 0.1.0 preview, the first release
+Edition = Literal[1, 2]  # the `version` of a configuration file; `config/behaviour/table.py` has its effects
+EDITIONS: tuple[int, ...] = get_args(Edition)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,9 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from headworks import __version__
+from headworks.config.behaviour.table import CHANGES
+from headworks.model.compatibility import version_key
 from headworks.model.specs import PlatformSpec
-from headworks.operations.self_update.behaviour_changes import CHANGES, notes_for
 from headworks.operations.self_update.older_command import _write_to_stderr
+from headworks.operations.self_update.upgrade_notes import notes_for
 from support.config import loaded_from
 from support.platform_versions import ROOT
 
@@ -65,7 +68,8 @@ def test_a_note_names_only_the_affected_units(platform: PlatformSpec, subject: s
 
 def test_only_changes_after_the_running_version_are_reported(platform: PlatformSpec) -> None:
     assert notes_for(platform, "") == notes_for(platform, "0.1.0") == notes_for(platform, "0.2.0+2") != []
-    assert notes_for(platform, "0.3.0") == notes_for(platform, "0.10.0") == []
+    assert notes_for(platform, "0.5.0") == notes_for(platform, "0.10.0") == []
+    assert {line.split("since ")[1][:5] for line in notes_for(platform, "0.3.0")[1:]} == {"0.4.0", "0.5.0"}
     assert notes_for(PlatformSpec("empty", {}), "0.2.0") == []
 
 
@@ -73,9 +77,21 @@ def test_the_manual_lists_the_reported_changes() -> None:
     page = (ROOT / "docs/upgrading/0.3.0.md").read_text()
     section = page.partition("## Changes that the update reports")[2].partition("\n#")[0]
     promised = {line.split("|")[1].strip() for line in section.strip().splitlines()[2:]}
-    reported = {change.area for changes in CHANGES.values() for change in changes}
-    assert promised <= reported
-    assert all(f"\n| {area} |" in page for area in reported)
+    assert promised <= {change.area for change in CHANGES["0.3.0"]}
+
+
+@pytest.mark.parametrize("release", [name for name in CHANGES if version_key(name) <= version_key(__version__)])
+def test_each_reported_change_is_in_the_upgrade_notes(release: str) -> None:
+    page = (ROOT / f"docs/upgrading/{release}.md").read_text()
+    areas = {change.area for change in CHANGES[release] if change.edition == 1}
+    assert [area for area in areas if f"\n| {area} |" not in page] == []
+
+
+def test_a_better_default_is_offered_only_to_units_that_lack_it(tmp_path: Path) -> None:
+    text = PLATFORM.replace("2 * v", "v / 2").replace(", fields: {time: time}", "")
+    (note,) = notes_for(loaded_from(tmp_path, text).spec, "0.4.0")[1:]
+    assert note.startswith("  local: unchanged, but with `version: 2`, `/` keeps the remainder")
+    assert notes_for(loaded_from(tmp_path, text.replace("version: 1", "version: 2")).spec, "0.4.0") == []
 
 
 def test_an_older_command_does_not_overwrite_the_notes_in_its_log_file(tmp_path: Path) -> None:

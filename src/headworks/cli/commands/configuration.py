@@ -17,6 +17,7 @@ import click
 from headworks.cli.config_files import file_fields, files_installed, load_files, next_step, with_file_lines
 from headworks.cli.context import CliContext, print_lines, terminal_width
 from headworks.cli.options import move_option, output_options, overwrite_option, timeout
+from headworks.cli.plan_obstacles import conclude, obstacle_line, platform_obstacle
 from headworks.cli.plan_output import plan_lines, plan_response
 from headworks.cli.readiness import wait_until_ready
 from headworks.cli.replicated_services import (
@@ -134,6 +135,8 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
 
     Shows the action for each unit and its reason: none, create, reload (processes keep running), restart, recreate or
     remove.
+
+    With `version: 2`, a plan that cannot be applied exits with the status that `hw apply` would have.
     """
     loaded = read(cli, path, more, applying=True)
     planned, downloads = _compute_plan(cli, loaded), planned_downloads(cli.home, loaded)
@@ -150,6 +153,12 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     )
     step += " --move" if cli.move else ""
     footer = [*download_lines(downloads), "", next_step(cli, step)] if has_changes else []
+    obstacle = cli.working_copy.obstacle if cli.working_copy else None
+    if not obstacle and planned.changed and not replicas and not _is_new(cli):  # replicas change the state first
+        obstacle = platform_obstacle(cli.client(), loaded.spec)
+    response["obstacle"] = obstacle.to_dict() if obstacle else None
+    if obstacle:
+        footer = [*download_lines(downloads), "", obstacle_line(obstacle)]
     secrets = cli.home / Layout.SECRETS
     if generated := sorted(name for name in loaded.provisioning.secrets if not os.path.lexists(secrets / name)):
         response["generated_secrets"] = generated
@@ -161,6 +170,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     )
     if not _is_new(cli):
         warn_of_outdated(cli.message, cli.client(), planned.restarted)
+    conclude(cli, obstacle, loaded.spec.edition)
     if detailed_exitcode and has_changes:
         raise click.exceptions.Exit(Exit.CHANGES)
 
@@ -233,6 +243,7 @@ def prepare_home(cli: CliContext, loaded: Loaded) -> None:
 def _compute_plan(cli: CliContext, loaded: Loaded) -> Plan:
     from headworks.config import plan as compare
     from headworks.config.known_secrets import redactor_for_plan
+    from headworks.operations.supported_settings import check_supported
     from headworks.system.requests.renamed_stages import check_renamed
 
     find_home.check_platform(cli.home, loaded.spec.name, move=cli.move)
@@ -241,6 +252,7 @@ def _compute_plan(cli: CliContext, loaded: Loaded) -> Plan:
     if not _is_new(cli):
         config = cli.client().config()
         refuse_deployed(loaded, config)
+        check_supported(cli.client(), loaded.spec)
         old = spec_in(config)
     check_renamed(old.units if old else {}, loaded.spec.units)
     warn_of_abandoned_data(cli, old, loaded.spec)

@@ -80,12 +80,12 @@ def deploy(cli: CliContext, /, source: str, *, label: str | None, timeout_s: flo
     app_source = replace(app_source, label=label or app_source.label, deadline=deadline, again=options["again"])
     variables = parse_variables(options["variables"], options["unset"])
     app_source = replace(app_source, app=options["app"] or "", installs=True, variables=variables)
+    # `obstacle`, `revision` and `newest` are set by `cli/remote/deployment.py`.
     if options["only_plan"]:
         from headworks.cli.releases.app_plan import show_app_plan
 
-        show_app_plan(cli, app_source)
+        show_app_plan(cli, app_source, options.get("obstacle"), allow_move=options["allow_move"])
         return
-    # `revision` and `newest` are set by `cli/remote/deployment.py`.
     app_source = replace(app_source, origin=app_source.origin + options.get("revision", ""))
     response = deployment.deploy(
         Listener(cli.message), cli.client(), app_source, allow_move=options["allow_move"], newest=options.get("newest")

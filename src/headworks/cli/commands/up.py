@@ -342,6 +342,7 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
 
     from headworks.config import plan
     from headworks.config.known_secrets import redactor_for_plan
+    from headworks.operations.supported_settings import check_supported
 
     print_warnings(cli, loaded)
     response = client.config()
@@ -351,6 +352,7 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
         cli.message(f"{reason}; correct the file, or run `hw up DIRECTORY --again`", "yellow")
         return plan(old, old or loaded.spec)
     refuse_deployed(loaded, response)
+    check_supported(client, loaded.spec)
     warn_of_abandoned_data(cli, old, loaded.spec)
     planned = plan(old, loaded.spec, redactor_for_plan(client.home, old, loaded.spec))
     if not planned.changed:

@@ -8,6 +8,7 @@ from dataclasses import replace
 import msgspec
 
 from headworks.cli.context import CliContext
+from headworks.cli.plan_obstacles import conclude, obstacle_line
 from headworks.cli.plan_output import setting_lines, settings_in
 from headworks.cli.text import Display
 from headworks.client import CHANGE_S, Answer
@@ -16,16 +17,17 @@ from headworks.config import Checks
 from headworks.config.deployed_app import PlatformContext, app_name, load_app
 from headworks.config.differences.compare import changed_release_settings
 from headworks.config.known_secrets import redactor_for_plan
-from headworks.errors import Error, Refused
+from headworks.errors import Error, Refused, from_dict
 from headworks.host.releases.folders import AppFolder
 from headworks.operations.releases.deployment import platform_context
 from headworks.operations.releases.installations import with_variables
 from headworks.operations.releases.preparation import Source, load_shown
 from headworks.operations.releases.source_choices import continued
+from headworks.operations.supported_settings import check_supported
 
 
-def show_app_plan(cli: CliContext, source: Source) -> None:
-    """Print the settings that a deployment would change."""
+def show_app_plan(cli: CliContext, source: Source, obstacle: Error | None, *, allow_move: bool) -> None:
+    """Print the settings that a deployment would change. `obstacle` is the conflict of a remote checkout."""
     if not source.path.is_dir():
         raise Refused(f"cannot plan {source.shown}: it is not a directory", hint="unpack the archive first")
     client, declared = cli.client(), app_name(source.path, source.shown)
@@ -38,6 +40,7 @@ def show_app_plan(cli: CliContext, source: Source) -> None:
     installation = with_variables(installation, source.variables)
     context = replace(context, installation=None if installation.is_plain else installation)
     loaded = load_shown(source.path.resolve(), source.shown, context, Checks(environment=dict(os.environ)))
+    check_supported(client, loaded.spec)
     response = client.call("POST", f"/v1/apps/{app}/plan", msgspec.to_builtins(loaded.spec), timeout_s=CHANGE_S)
     try:
         old = _deployed_settings(cli, app, response["release"], old_context)
@@ -49,7 +52,17 @@ def show_app_plan(cli: CliContext, source: Source) -> None:
     redactor = redactor_for_plan(cli.home, context.platform, loaded.spec)
     changes = changed_release_settings(app, old, loaded.release_settings(source.path.resolve()), redactor)
     response["settings"] += msgspec.to_builtins(list(changes))
-    cli.show(response, _plan_lines, lambda data: [setting["key"] for setting in data["settings"]])
+    refusal = response.get("obstacle")
+    if obstacle is None and refusal and not (allow_move and refusal["code"] == "moves_storage"):
+        obstacle = from_dict(refusal)
+    response["obstacle"] = obstacle.to_dict() if obstacle else None
+    footer = ["", obstacle_line(obstacle)] if obstacle else []
+    cli.show(
+        response,
+        lambda data, display: [*_plan_lines(data, display), *footer],
+        lambda data: [setting["key"] for setting in data["settings"]],
+    )
+    conclude(cli, obstacle, loaded.spec.edition)
 
 
 def _deployed_settings(cli: CliContext, app: str, release: str, context: PlatformContext) -> Answer:

@@ -38,24 +38,23 @@ def received_app(cli: CliContext, caller: RemoteCaller, values: dict[str, Any]) 
         refusal = outside_app(f"deploy {app}", caller.app)
         record_change(client.home, "deploy", [app], outcome="refused", error=refusal.message)
         raise refusal
-    if values.get("only_plan"):
-        yield
-        return
     versions = {name: version_of(tree / name) for name in upload["manifest"] if name.isprintable()}
     digest = digest_of(upload["manifest"])
+    if values.get("only_plan"):
+        try:
+            _check_upload(cli, caller, app, releases_of(client, app), upload, versions, again=values["again"])
+        except Conflict as conflict:
+            values["obstacle"] = conflict
+        yield
+        return
     values["revision"] = _revision_text(upload["git"] or {})
     releases_of(client, app)  # fails unless the platform is running
     with origins.changing(client.home, app, app):
         before = releases_of(client, app)
-        current = next((entry for entry in reversed(before) if entry["state"] in ("current", "upgrading")), None)
-        last = UploadOrigin() if current is None else _origin_of(client.home, app, current, versions, digest)
-        names = {*versions, *last.files}
-        replaced = {name: last.files.get(name, "") for name in names if last.files.get(name) != versions.get(name)}
+        current = _current(before)
+        last, replaced = _check_upload(cli, caller, app, before, upload, versions, again=values["again"])
         if not cli.overwrite:
             values["newest"] = before[-1]["number"] if before else 0
-            if replaced and not values["again"]:
-                _check_rollbacks(cli, app, before, versions, digest)
-            origins.check_up_to_date(caller, app, upload["checkout"], last, replaced)
         is_refused = False
         try:
             yield
@@ -72,6 +71,35 @@ def received_app(cli: CliContext, caller: RemoteCaller, values: dict[str, Any]) 
                 if release and not is_refused:
                     origin = origins.next_origin(last, caller.name, upload, versions)
                     origins.write_origin(client.home, app, release["digest"], origin)
+
+
+def _current(releases: list[ReleaseShape]) -> ReleaseShape | None:
+    return next((entry for entry in reversed(releases) if entry["state"] in ("current", "upgrading")), None)
+
+
+def _check_upload(
+    cli: CliContext,
+    caller: RemoteCaller,
+    app: str,
+    releases: list[ReleaseShape],
+    upload: dict[str, Any],
+    versions: dict[str, str],
+    *,
+    again: bool,
+) -> tuple[UploadOrigin, dict[str, str]]:
+    """Return the origin of the current release, and its versions of the files that the upload replaces.
+
+    Raises Conflict if the upload would undo a release or a rollback.
+    """
+    digest, current = digest_of(upload["manifest"]), _current(releases)
+    last = UploadOrigin() if current is None else _origin_of(cli.home, app, current, versions, digest)
+    names = {*versions, *last.files}
+    replaced = {name: last.files.get(name, "") for name in names if last.files.get(name) != versions.get(name)}
+    if not cli.overwrite:
+        if replaced and not again:
+            _check_rollbacks(cli, app, releases, versions, digest)
+        origins.check_up_to_date(caller, app, upload["checkout"], last, replaced)
+    return last, replaced
 
 
 def _fetch_source(cli: CliContext, caller: RemoteCaller, values: dict[str, Any], tree: Path) -> dict[str, Any]:

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from headworks.cli.commands.configuration import applied, spec_in
 from headworks.cli.context import CliContext
+from headworks.cli.plan_obstacles import reason_of
 from headworks.cli.remote import origins, relocation
 from headworks.cli.remote.caller import RemoteCaller
 from headworks.cli.remote.file_swap import FileSwap
@@ -93,7 +94,7 @@ class UploadedConfig:
         self._caller = caller
         self._command = command
         self.author = caller.name
-        self.obstacle = ""
+        self.obstacle: Error | None = None
         self.may_reapply = False
         self._upload = upload
         self._home = cli.home.absolute()
@@ -236,9 +237,9 @@ class UploadedConfig:
     def _report(self, conflict: Conflict) -> None:
         if self._command in ("apply", "up"):
             raise conflict
-        self.obstacle = f"{conflict.message.partition(': ')[2]}; {conflict.hint}"
-        if not self._cli.is_person:
-            self._cli.message(f"warning: {self.obstacle}", "yellow")
+        self.obstacle = conflict
+        if self._command != "plan" and not self._cli.is_person:
+            self._cli.message(f"warning: {reason_of(conflict)}", "yellow")
 
     def _check_spec(self, spec: PlatformSpec) -> None:
         if self._is_placeholder and spec.name != (name := find_home.shown_name(self._home)):

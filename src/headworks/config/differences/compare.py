@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from headworks.config.behaviour.editions import changed_versions
 from headworks.config.differences.masking import masked
 from headworks.config.differences.pipeline_risks import PossibleRenames, with_replica_risk
 from headworks.config.differences.risks import risk_of, risk_of_removal
@@ -37,7 +38,8 @@ NOT_COMPARED = {"origin", "here", "leased", "awaited"}  # moving a line is no ch
 TASK_RESTART = Restart("never", backoff_s=60.0, backoff_max_s=600.0)
 DECLARED = "declared"
 _UNIT_FIELDS = [name for name in UnitSpec.__struct_fields__ if name not in {*NOT_COMPARED, "app", "name", "volumes"}]
-_NOT_PLATFORM_WIDE = {"units", "topics", "digest", "root", "vars"}  # the last two appear where they are used
+# `root` and `vars` appear where they are used, and `edition` has its own entries
+_NOT_PLATFORM_WIDE = {"units", "topics", "digest", "root", "vars", "edition"}
 _RECIPE_KEYS = ("extensions", "settings", "locale")  # recipes pass them on in variables of the same name
 _BACKUP_KEYS = {  # variable of the task → key, and the unit of a number
     "RESTIC_REPOSITORY": ("to", ""),
@@ -51,11 +53,18 @@ _BACKUP_KEYS = {  # variable of the task → key, and the unit of a number
 }
 
 
-def changed_settings(old: PlatformSpec | None, new: PlatformSpec, redactor: Redactor) -> list[SettingChange]:
-    """Every setting that differs: those of the platform, then of units, topics and volumes."""
-    old = old or PlatformSpec(new.name, {}, {name: value for name, value in new.engines.items() if value == "embedded"})
+def changed_settings(
+    old: PlatformSpec | None, new: PlatformSpec, redactor: Redactor, app: str = "main"
+) -> list[SettingChange]:
+    """Every setting that differs: those of the platform, then of units, topics and volumes.
+
+    `app` is the deployed app, if the specs are its releases.
+    """
+    embedded = {name: value for name, value in new.engines.items() if value == "embedded"}
+    old = old or PlatformSpec(new.name, {}, embedded, edition=new.edition)
     fields = [name for name in _differing(old, new) if name not in _NOT_PLATFORM_WIDE]
-    changes = list(_compare("", "platform", values_of(old, fields), values_of(new, fields), redactor))
+    changes = list(changed_versions(old, new, app))
+    changes += _compare("", "platform", values_of(old, fields), values_of(new, fields), redactor)
     renamed = renamed_units(old.units, new.units)
     for name, unit in new.units.items():
         if (before := old.units.get(renamed.get(name, name))) is None:

@@ -69,7 +69,8 @@ _KEYS: dict[str, dict[str, str]] = {
 _SECTIONS = {"Data": "data", "File": "file"}  # triggers whose fields are nested in the file
 # Fields that only repeat other settings.
 _DERIVED = {
-    "StageSpec": ("wiring", "instances"),
+    "StageSpec": ("wiring", "instances", "edition", "behaviours"),
+    "TopicSchema": ("edition",),
     "RuleSpec": ("name",),
     "Cron": ("seed",),
     "Binding": ("variables", "dependencies", "templates"),

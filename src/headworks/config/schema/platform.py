@@ -45,6 +45,7 @@ from headworks.config.schema.triggers import Blackouts, Calendars
 from headworks.config.schema.units import Class, EnvFiles, Service, Task
 from headworks.config.schema.upgrade import ReleaseSettings
 from headworks.config.schema.volumes import Volume
+from headworks.model.compatibility import Edition
 from headworks.model.limits import POOL_SLOTS_MAX
 from headworks.model.specs import PlatformSpec
 
@@ -117,7 +118,7 @@ def as_machine_health(value: Any) -> Any:
 class ConfigFile(Section):
     """Keys that are valid in both platform and app files."""
 
-    version: Annotated[Literal[1, 2], typed] = Field(
+    version: Annotated[Edition, typed] = Field(
         default=1,
         description="The [file version](file-versions.md), which selects the defaults. Use 2, which requires 0.5.0.",
     )

@@ -45,6 +45,7 @@ from headworks.operations.releases.installations import installation_of
 from headworks.operations.releases.preparation import CompleteRelease, Source, prepare
 from headworks.operations.releases.rollout import follow, rollout_request
 from headworks.operations.services.namespaces import empty_databases
+from headworks.operations.supported_settings import check_supported
 
 ERRORS_SHOWN_MAX = 3
 SIGNATURE_BYTES_MAX = 64 * 1024
@@ -124,6 +125,7 @@ def announce(listener: Listener, client: Client, complete: CompleteRelease, reso
     """
     release = complete.release
     try:
+        check_supported(client, release.spec)
         _adopt_shared(listener, client, complete)
         response = client.fetch(
             Upgrade, "POST", f"/v1/apps/{release.app}/{resource}", msgspec.to_builtins(release), timeout_s=CHANGE_S
@@ -146,6 +148,8 @@ def _report_settings(listener: Listener, deployment: Upgrade) -> None:
             listener.step(f"! {setting} ({setting.warning})", "red")
         elif deployment["from"] and not setting.is_release_content:
             listener.step(str(setting))
+        for effect in setting.effects or ():
+            listener.step(f"  {effect}", "yellow")
 
 
 def _adopt_shared(listener: Listener, client: Client, prepared: CompleteRelease) -> None:

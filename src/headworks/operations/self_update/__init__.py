@@ -8,7 +8,7 @@
 
 `bundle_installer.py` installs a bundle into the directory that `installation.py` describes.
 
-`behaviour_changes.py` finds the units that an update affects. `upgrade_notes.py` and `older_command.py` report them.
+`upgrade_notes.py` and `older_command.py` report the units that an update affects.
 
 `host/launcher.py` selects the version to run, and `system/nodes/fleet/version_convergence.py` finds nodes that lag
 behind.

@@ -40,8 +40,8 @@ from headworks.operations.releases import deployment
 from headworks.operations.releases.preparation import Source
 from headworks.operations.releases.rollout import rollout_request, wait_for_rollout
 from headworks.operations.self_update import node_script
-from headworks.operations.self_update.behaviour_changes import HEADING
 from headworks.operations.self_update.environment import UpdateOptions, VersionSource
+from headworks.operations.self_update.upgrade_notes import HEADING
 
 APP, ORIGIN, SCRIPT = UPDATE_APP, "self-update", "update.py"
 OUTPUT_LINES = 15

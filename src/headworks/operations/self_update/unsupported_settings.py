@@ -28,6 +28,7 @@ def rollback_warnings(home: Path, version: str) -> list[str]:
 
     state = _stored_state(home)
     keys = keys_by_spec_field()
+    keys |= {f"{struct}.edition": "version" for struct in ("PlatformSpec", "StageSpec", "TopicSchema")}
     blocking: dict[str, set[str]] = {}
     ignored: dict[str, set[str]] = {}
     for owner, setting in settings_in_use(stored_specs(state)):

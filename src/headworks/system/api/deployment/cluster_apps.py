@@ -128,11 +128,12 @@ async def change(
     if (old or new) and not any(setting.is_missing_plan for setting in settings):
         planned = [WaveShape(*wave) for wave in plan_waves(before, after, redactor, runs_tasks=not is_back)]
     response = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned, settings)
-    if body.plan:
-        return response
-    if is_back and registry.apps[app].rollout is not None:
+    may_fail = not body.plan or (new is not None and new.spec.edition >= 2)
+    if may_fail and is_back and registry.apps[app].rollout is not None:
         hint = f"wait, or roll back with `hw upgrade {app} --cancel`"
         raise Conflict(f"cannot change {app}: a deployment is in progress", hint=hint, code="upgrading")
+    if body.plan:
+        return response
     desired = await several.want(app, number, by, is_back=is_back)
     return msgspec.structs.replace(response, request=desired.request)
 

@@ -6,14 +6,16 @@ The client sends the digest that it last saw, so that concurrent changes cannot 
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 import msgspec
 
 from headworks.config.store_address import EMBEDDED
 from headworks.core.config_history import rolled_back
 from headworks.core.releases.deployed_apps import from_files, release_name
-from headworks.errors import Conflict
+from headworks.errors import Conflict, Refused
 from headworks.model.events import ConfigApplied
+from headworks.model.home_format import LATEST_FORMAT
 from headworks.model.limits import CONFIG_BYTES_MAX
 from headworks.model.specs import PlatformSpec
 from headworks.system.api.context import ApiContext
@@ -33,7 +35,7 @@ class Config(msgspec.Struct, frozen=True):
 
     `deployed` maps each deployed app to its release. `rolled_back` lists the digests that `hw up` does not reapply
     automatically. After a PUT that changed anything, `request` is its request ID and `note` describes what has not
-    taken effect yet.
+    taken effect yet. `latest_format` is the highest home format that this system process supports.
     """
 
     digest: str
@@ -43,6 +45,7 @@ class Config(msgspec.Struct, frozen=True):
     deployed: dict[str, str] = {}
     rolled_back: list[str] = []
     schema: str = "hw.config/1"
+    latest_format: int = LATEST_FORMAT
 
 
 @endpoint("GET", "/v1/config", role="admin", query=("all",))
@@ -57,6 +60,26 @@ async def config(context: ApiContext, http: Http) -> Config:
     return Config(
         spec.digest if spec is not None else "", spec, deployed=deployed, rolled_back=list(rolled_back(state))
     )
+
+
+class ConfigCheck(msgspec.Struct, frozen=True):
+    """Response of POST /v1/config/check. `obstacle` is the error that applying the configuration would return."""
+
+    obstacle: dict[str, Any] | None
+    schema: str = "hw.config_check/1"
+
+
+@endpoint("POST", "/v1/config/check", role="admin", body=PlatformSpec)
+async def check(context: ApiContext, http: Http) -> ConfigCheck:
+    """Check whether a file configuration can be applied, without applying it."""
+    spec = await body_of(http, PlatformSpec, BODY_BYTES_MAX)
+    state, limits = context.controller.state, context.store.limits
+    try:
+        await asyncio.to_thread(validate.check_config, state, spec, context.clock.now(), limits.value_bytes_max)
+        await asyncio.to_thread(validate.check_format, ConfigApplied(spec), limits, context.home)
+    except (Refused, Conflict) as error:
+        return ConfigCheck(error.to_dict())
+    return ConfigCheck(None)
 
 
 @endpoint("PUT", "/v1/config", role="admin", body=NewConfig)

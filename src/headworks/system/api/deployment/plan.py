@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from headworks.core.releases.deployed_apps import release_of
-from headworks.errors import NotFound
+from headworks.core.releases.deployed_apps import release_of, releases_of
+from headworks.errors import Conflict, NotFound, Refused
 from headworks.host.containers.pins import Pins, read_pins
 from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.shared_sources import pins_file
@@ -22,15 +23,21 @@ from headworks.system.api.deployment.config import BODY_BYTES_MAX
 from headworks.system.api.deployment.release_plan import check_topic_ownership, release_settings
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of
+from headworks.system.requests.validate import check_settings
+from headworks.system.requests.validate_release import check_transition
 
 
 class AppPlan(msgspec.Struct, frozen=True):
-    """The settings that differ from the current `release`, which is empty for a new app."""
+    """The settings that differ from the current `release`, which is empty for a new app.
+
+    `obstacle` is the error that the deployment would return.
+    """
 
     app: str
     release: str
     settings: list[SettingChange]
     schema: str = "hw.app_plan/1"
+    obstacle: dict[str, Any] | None = None
 
 
 @endpoint("POST", "/v1/apps/{app}/plan", role="deployer", ssh_only=True, body=PlatformSpec)
@@ -49,8 +56,27 @@ async def plan_app(context: ApiContext, http: Http) -> AppPlan:
     units = {
         name: _as_built(unit, running[name], pins) if name in running else unit for name, unit in spec.units.items()
     }
-    settings = await release_settings(context, old, Release(app, "", "", replace(spec, units=units)))
-    return AppPlan(app, old.name if old else "", settings)
+    new = Release(app, "(planned)", "", replace(spec, units=units))
+    settings = await release_settings(context, old, new)
+    obstacle = await _obstacle(context, new) if units or spec.topics else None
+    return AppPlan(app, old.name if old else "", settings, obstacle=obstacle)
+
+
+async def _obstacle(context: ApiContext, release: Release) -> dict[str, Any] | None:
+    """Run the checks of a deployment that do not need its build."""
+    state, app, now = context.controller.state, release.app, context.clock.now()
+    release = replace(release, number=max((other.number for other in releases_of(state, app)), default=0) + 1)
+    current = state.deployments[app].current if app in state.deployments else 0
+    cluster, limit = context.nodes.apps, context.store.limits.value_bytes_max
+    try:
+        is_local = cluster is None or not cluster.concerns(release)
+        await asyncio.to_thread(check_transition, state, current, release, now, limit, placed=is_local)
+        await asyncio.to_thread(check_settings, release.spec, context.home)
+        if cluster is not None:  # last, because `--allow-move` overrides it
+            cluster.check_storage(app, release)
+    except (Refused, Conflict) as error:
+        return error.to_dict()
+    return None
 
 
 def _as_built(unit: UnitSpec, running: UnitSpec, pins: Pins) -> UnitSpec:

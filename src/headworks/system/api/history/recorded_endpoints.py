@@ -65,7 +65,7 @@ DESCRIPTIONS = {
 NOT_RECORDED = frozenset({
     # These only read, or start a helper process on demand.
     "POST /v1/console", "POST /v1/nodes/output", "POST /v1/notifications/test", "POST /v1/sessions", "POST /v1/topics",
-    "POST /v1/apps/{app}/plan",
+    "POST /v1/apps/{app}/plan", "POST /v1/config/check",
     # The handler records a successful login, under the name of its grant.
     "POST /v1/console/sessions", "DELETE /v1/console/sessions/{digest}",
     # Steps of a command or deployment that is recorded as a whole.

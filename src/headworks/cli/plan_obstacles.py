@@ -1,0 +1,51 @@
+"""Reports a plan that cannot be applied. Its obstacle is the error with which applying it would fail."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from headworks.cli.context import CliContext
+from headworks.client import CHANGE_S, Client
+from headworks.client.grant import as_platform
+from headworks.errors import Error, NotFound, from_dict
+
+if TYPE_CHECKING:
+    from headworks.model.specs import PlatformSpec
+
+
+def platform_obstacle(client: Client, spec: PlatformSpec) -> Error | None:
+    """Ask the system process whether it would accept a configuration. Versions before 0.5.0 cannot tell."""
+    import msgspec
+
+    try:
+        with as_platform():  # a planner may not apply configurations
+            response = client.call("POST", "/v1/config/check", msgspec.to_builtins(spec), timeout_s=CHANGE_S)
+    except NotFound:
+        return None
+    return from_dict(response["obstacle"]) if response["obstacle"] else None
+
+
+def reason_of(obstacle: Error) -> str:
+    """The cause and the remedy, without the leading "cannot …:"."""
+    cause = obstacle.message.partition(": ")[2] or obstacle.message
+    return f"{cause}; {obstacle.hint}" if obstacle.hint else cause
+
+
+def obstacle_line(obstacle: Error) -> str:
+    """The last line of the plan."""
+    return f"this plan cannot be applied, because {reason_of(obstacle)}"
+
+
+def conclude(cli: CliContext, obstacle: Error | None, edition: int) -> None:
+    """After the plan is printed, exit with the status of its obstacle. Version 1 of a file only gets a warning."""
+    if obstacle is None:
+        return
+    if edition >= 2:
+        if not cli.is_person:
+            cli.message(obstacle_line(obstacle), "red")
+        raise click.exceptions.Exit(obstacle.exit_code)
+    if not cli.is_person:
+        cli.message(f"warning: {reason_of(obstacle)}", "yellow")
+    cli.message(f"warning: with `version: 2`, this command would fail with status {obstacle.exit_code}", "yellow")

@@ -1,0 +1,197 @@
+"""Finds the subjects that a change of behaviour may affect. Pure.
+
+A subject is the full name of a unit, `TOPIC` with a topic's name, or `PLATFORM`. Many changes also depend on the
+records, which are not examined. If in doubt, a predicate is true.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterator
+from pathlib import PurePath
+
+from headworks.connectors.table import parse_address
+from headworks.model.offsite import RECIPE
+from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.stage_graph import capture_before
+from headworks.records.sql.text import tokens_of
+
+TOPIC = "topic "
+PLATFORM = "the platform"
+HTTP = ("http", "https")
+MQTT = ("mqtt", "mqtts")
+LIVE = (*HTTP, *MQTT, "modbus", "opc.tcp", "webhook")
+_TABLES = ("sqlite", "postgresql")
+_TYPED_TARGETS = (*_TABLES, "parquet", "s3")
+_COMPARISONS = frozenset({"<", ">", "=", "between", "in", "is", "like", "case"})
+Selector = Callable[[PlatformSpec], list[str]]
+
+
+def platform_if(is_affected: Callable[[PlatformSpec], object]) -> Selector:
+    """Select the platform as a whole if a predicate is true."""
+    return lambda platform: [PLATFORM] if is_affected(platform) else []
+
+
+def units(is_affected: Callable[[UnitSpec], object]) -> Selector:
+    """Select the units for which a predicate is true."""
+    return lambda platform: [name for name, unit in platform.units.items() if is_affected(unit)]
+
+
+def _ends(unit: UnitSpec, key: str) -> Iterator[tuple[str, Collection[str]]]:
+    """The scheme and option names of a stage's `from` or `to`. Variables can make an address unparsable."""
+    if unit.stage is None:
+        return
+    for text in (unit.stage.source,) if key == "from" else unit.stage.targets:
+        try:
+            address = parse_address(text)
+        except ValueError:
+            options = re.findall(r"(\w+)=", text)
+            yield "postgresql" if "table" in options else text.partition(":")[0], options
+        else:
+            yield address.kind, address.options
+
+
+def has_end(unit: UnitSpec, key: str, schemes: Collection[str], *, unless: str = "") -> bool:
+    """Whether a stage's `from` or `to` has one of the schemes, without the option `unless`."""
+    return any(scheme in schemes and unless not in options for scheme, options in _ends(unit, key))
+
+
+def query_matches(unit: UnitSpec, pattern: str) -> bool:
+    """A query in a file or a variable is unknown until the stage starts, so it may match."""
+    sql = unit.stage.sql if unit.stage else ""
+    return "${" in sql or re.search(pattern, sql, re.IGNORECASE) is not None
+
+
+def _reads_untyped_records(unit: UnitSpec) -> bool:
+    return unit.stage is not None and not unit.stage.fields and not has_end(unit, "from", _TABLES)
+
+
+def stores_untyped_time(unit: UnitSpec) -> bool:
+    """Whether a field `time` can reach a table without a declared type."""
+    return _reads_untyped_records(unit) and has_end(unit, "to", _TABLES)
+
+
+def reads_bare_numbers(unit: UnitSpec) -> bool:
+    """Whether the type of a payload that is not an object matters."""
+    return _reads_untyped_records(unit) and (query_matches(unit, r"\bvalue\b") or has_end(unit, "to", _TYPED_TARGETS))
+
+
+def reads_placeholders(unit: UnitSpec) -> bool:
+    """Whether a stage computes with untyped fields, or derives column types from them."""
+    computes = query_matches(
+        unit, r"[-+/%<>]|\*(?!\s*(from\b|[,)]))|=\s*\d|\b(between|in|sum|avg|total|min|max|round|abs)\b"
+    )
+    return _reads_untyped_records(unit) and (computes or has_end(unit, "to", _TYPED_TARGETS))
+
+
+def reads_local_times(unit: UnitSpec) -> bool:
+    """Whether a stage parses times in a zone other than UTC."""
+    reads_times = query_matches(unit, r"\bas\s+\W?time\b") or has_end(unit, "to", ("postgresql",))
+    return reads_times and unit.env.get("TZ", unit.zone) != "UTC"
+
+
+def delays_commits(unit: UnitSpec) -> bool:
+    """Whether a live source has a target without `every`."""
+    is_live = has_end(unit, "from", (*HTTP, *MQTT, "modbus"))
+    return is_live and any("every" not in options for _, options in _ends(unit, "to"))
+
+
+def may_share_worker(unit: UnitSpec) -> bool:
+    """Whether a stage is built in, and does not ask for its own process."""
+    return unit.stage is not None and not (unit.own_process or unit.stage.program or unit.stage.plugin)
+
+
+def topics_with_default_retention(platform: PlatformSpec) -> list[str]:
+    """Select the embedded topics without an explicit retention."""
+    if platform.engines.get("streams", "embedded") != "embedded":
+        return []
+    return [TOPIC + name for name, topic in platform.topics.items() if topic.has_default_retention]
+
+
+def writers_of_refusing_topics(platform: PlatformSpec) -> list[str]:
+    """Select the stages that write to a Kafka topic whose schema refuses violations."""
+    refusing = {name for name, topic in platform.topics.items() if topic.schema and topic.schema.violation == "refuse"}
+
+    def is_affected(unit: UnitSpec) -> bool:
+        return (
+            unit.streams != "embedded" and unit.stage is not None and not refusing.isdisjoint(unit.stage.target_topics)
+        )
+
+    return units(is_affected)(platform)
+
+
+def queries(matches: Callable[[str], bool]) -> Selector:
+    """Select the stages, rules and topics with a query that matches, or is unknown until a run starts."""
+
+    def select(platform: PlatformSpec) -> list[str]:
+        return list(dict.fromkeys(subject for subject, sql in _queries_of(platform) if "${" in sql or matches(sql)))
+
+    return select
+
+
+def _queries_of(platform: PlatformSpec) -> Iterator[tuple[str, str]]:
+    for name, unit in platform.units.items():
+        if unit.stage is not None:
+            yield name, unit.stage.rule.sql if unit.stage.rule else unit.stage.sql
+    for name, topic in platform.topics.items():
+        for sql in topic.schema.convert.values() if topic.schema else ():
+            yield TOPIC + name, sql
+
+
+def compares(sql: str) -> bool:
+    """Whether a query compares values."""
+    return any(token.casefold() in _COMPARISONS for token in tokens_of(sql))
+
+
+def is_alert_rule(unit: UnitSpec) -> bool:
+    """Whether a unit is the stage of an alert rule."""
+    return unit.stage is not None and unit.stage.rule is not None and unit.stage.rule.notifies
+
+
+def has_threshold(unit: UnitSpec) -> bool:
+    """Whether a unit is the stage of a rule with `when`."""
+    return unit.stage is not None and unit.stage.rule is not None and bool(unit.stage.rule.when)
+
+
+def replicas(is_affected: Callable[[UnitSpec], object] = bool) -> Selector:
+    """Select the stages that upsert captured rows, and for which a predicate is true."""
+
+    def select(platform: PlatformSpec) -> list[str]:
+        stages = {name: unit.stage for name, unit in platform.units.items() if unit.stage is not None}
+        return [
+            name
+            for name, unit in platform.units.items()
+            if any("upsert" in options for _, options in _ends(unit, "to"))
+            and capture_before(stages, name)
+            and is_affected(unit)
+        ]
+
+    return select
+
+
+def deletes_filtered_rows(unit: UnitSpec) -> bool:
+    """Whether a stage has a filter, and a table without the option `truncate`."""
+    return query_matches(unit, r"\b(where|join)\b") and has_end(unit, "to", _TABLES, unless="truncate")
+
+
+def reads_device_times(unit: UnitSpec) -> bool:
+    """Whether the timestamps of a stage's records come from the clock of a device."""
+    if unit.stage is None:
+        return False
+    is_in_payload = "time" in dict(unit.stage.fields) or unit.stage.payload_format == "influx"
+    return is_in_payload or has_end(unit, "from", ("opc.tcp",), unless="sample")
+
+
+def archives_topic(unit: UnitSpec) -> bool:
+    """Whether a stage writes the records of a topic to Parquet files."""
+    return has_end(unit, "from", ("topic",)) and has_end(unit, "to", ("parquet", "s3"))
+
+
+def is_offsite_backup(unit: UnitSpec) -> bool:
+    """Whether a unit is the task that `backup:` expands to."""
+    return unit.provides is not None and unit.provides.recipe == RECIPE
+
+
+def runs_old_python(unit: UnitSpec) -> bool:
+    """Whether the command names an interpreter that is too old for Headworks itself."""
+    return any(PurePath(word).name in ("python3.9", "python3.10") for word in unit.command)

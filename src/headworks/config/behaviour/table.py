@@ -1,0 +1,269 @@
+"""The table of all changes of behaviour. Pure.
+
+To add a row, see "A change of behaviour" in docs/contributors/making-changes.md.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from headworks.config.behaviour import affected
+from headworks.config.behaviour.affected import HTTP, LIVE, MQTT, Selector, has_end, platform_if, units
+from headworks.model.triggers import Cron
+from headworks.records.sql.divisions import divides
+
+
+class BehaviourChange(NamedTuple):
+    """`text` describes the new behaviour. A unit is not `affected` once it sets the option that decides it.
+
+    A change with an `edition` above 1 applies only to files of at least that `version`, and the others behave as
+    `before`. The `area` of such a change is stored with the stages that it affects, so it must never be renamed.
+    """
+
+    area: str
+    text: str
+    affected: Selector
+    edition: int = 1
+    before: str = ""
+
+
+CHANGES = {  # by the release that made them
+    "0.3.0": (
+        BehaviourChange(
+            "table targets",
+            "a new table stores a field `time` in `value_time`. To keep it in `time`, declare it in `fields`.",
+            units(affected.stores_untyped_time),
+        ),
+        BehaviourChange(
+            "bare numbers",
+            "a payload such as 21.50 is a number instead of text. For text, declare it in `fields`.",
+            units(affected.reads_bare_numbers),
+        ),
+        BehaviourChange(
+            "placeholders",
+            "strings such as `unknown` are null in computations and new columns. For text, declare `fields`.",
+            units(affected.reads_placeholders),
+        ),
+        BehaviourChange(
+            "times without an offset",
+            "times without an offset are in the stage's zone. For UTC, set `zone: UTC` on the stage.",
+            units(affected.reads_local_times),
+        ),
+        BehaviourChange(
+            "live sources",
+            "a crash can lose a second of samples or QoS 0 messages. To commit at once, add `every=0s` to the target.",
+            units(affected.delays_commits),
+        ),
+        BehaviourChange(
+            "HTTP stages",
+            "HTTP 303 is success and 409 is a dead letter. To retry them, add `retry=303,409`.",
+            units(lambda unit: has_end(unit, "to", HTTP, unless="retry")),
+        ),
+        BehaviourChange(
+            "HTTP stages",
+            "the eleventh rejected record in a row is an outage. To dead-letter more, raise `rejections`.",
+            units(lambda unit: has_end(unit, "to", HTTP, unless="rejections")),
+        ),
+        BehaviourChange(
+            "HTTP stages",
+            "a poller follows links to further pages. To read only the first, add `next=none`.",
+            units(lambda unit: has_end(unit, "from", HTTP, unless="next")),
+        ),
+        BehaviourChange(
+            "HTTP stages",
+            "webhook records have the request's query in the header `http.query`.",
+            units(lambda unit: has_end(unit, "from", ("webhook",))),
+        ),
+        BehaviourChange(
+            "Modbus",
+            "a request spans up to 20 unused addresses. To read only declared ones, add `gap=0`.",
+            units(lambda unit: has_end(unit, "from", ("modbus",), unless="gap")),
+        ),
+        BehaviourChange(
+            "MQTT stages",
+            "messages that are repeated after a lost connection raise an incident.",
+            units(lambda unit: has_end(unit, "from", MQTT)),
+        ),
+        BehaviourChange(
+            "stages",
+            "built-in stages share a process and a CPU core. To separate one, set `own_process: true`.",
+            units(affected.may_share_worker),
+        ),
+        BehaviourChange(
+            "schemas",
+            "records that violate the target's schema are dead letters in Kafka too.",
+            affected.writers_of_refusing_topics,
+        ),
+        BehaviourChange(
+            "retention",
+            "unread records outlast seven days, and a full disk trims consumed ones. To opt out, set `retention`.",
+            affected.topics_with_default_retention,
+        ),
+        BehaviourChange(
+            "schedules",
+            "catch-up runs wait up to five minutes for a stable clock, and an unconfirmed clock step skips runs.",
+            units(lambda unit: any(isinstance(trigger, Cron) for trigger in unit.triggers)),
+        ),
+        BehaviourChange(
+            "other users",
+            "units of another user cannot delete, truncate or reconfigure topics.",
+            units(lambda unit: unit.user and unit.uses_topics),
+        ),
+        BehaviourChange(
+            "volumes",
+            "`expire` also deletes empty directories. Create a directory before each write to it.",
+            units(lambda unit: any(volume.expire_s for volume in unit.volumes)),
+        ),
+        BehaviourChange(
+            "`proxy`",
+            "the proxy buffers responses, replaces forwarding headers and logs requests. A single instance with a "
+            "volume or `${data_dir}` stops before its successor starts, unless it has `overlap: true`.",
+            units(lambda unit: unit.proxy),
+        ),
+        BehaviourChange(
+            "`proxy`",
+            "all forwarding headers of a published service are replaced.",
+            units(lambda unit: unit.publish and unit.publish.name),
+        ),
+        BehaviourChange(
+            "containers", "an image's unmounted VOLUME persists and is backed up.", units(lambda unit: unit.container)
+        ),
+        BehaviourChange(
+            "`limits.pids`",
+            "a run that was denied a process fails, even if it exits with status 0.",
+            units(lambda unit: unit.resources and unit.resources.pids),
+        ),
+        BehaviourChange(
+            "`hw service exec`",
+            "`hw service exec` runs in the current directory. For the recipe's directory, use `hw exec`.",
+            units(lambda unit: unit.provides),
+        ),
+        BehaviourChange(
+            "conditions",
+            "data without a backup for two days fails `hw health`. For disposable data, set `data: {backup: false}`.",
+            units(lambda unit: unit.data and unit.data.backup),
+        ),
+    ),
+    "0.4.0": (
+        BehaviourChange(
+            "comparisons",
+            "numeric strings such as `08` are compared as numbers. For text, declare the field in `fields`.",
+            affected.queries(affected.compares),
+        ),
+        BehaviourChange(
+            "rules",
+            "a rule ignores a record that is older than the newest of its key. Give each device its own key.",
+            units(affected.has_threshold),
+        ),
+        BehaviourChange(
+            "stopped rules",
+            "the open alarms of a stopped rule have reminders and fail `hw status --strict`. Silence them.",
+            units(affected.is_alert_rule),
+        ),
+        BehaviourChange(
+            "lookups",
+            "a record that finds no row reloads the lookup, which can delay it. Prefer `join … on` to a subquery.",
+            units(lambda unit: unit.stage and unit.stage.lookups),
+        ),
+        BehaviourChange(
+            "replica keys",
+            "updates and deletes find a row by the source's primary key. Add that key to the table.",
+            affected.replicas(),
+        ),
+        BehaviourChange(
+            "replica filters",
+            "a row that ceases to match the query is deleted. To keep it, add `truncate=false`.",
+            affected.replicas(affected.deletes_filtered_rows),
+        ),
+        BehaviourChange(
+            "replica snapshots",
+            "a table that the stage created gets the source's column types. To choose them, create it yourself.",
+            affected.replicas(),
+        ),
+        BehaviourChange(
+            "live sources",
+            "batches are compressed with gzip. To opt out, add `compression=none` to the target.",
+            units(lambda unit: has_end(unit, "from", LIVE) and has_end(unit, "to", ("topic",), unless="compression")),
+        ),
+        BehaviourChange(
+            "missed input",
+            "missed input fails `hw status --strict`. For a slow device, raise `every`.",
+            units(lambda unit: has_end(unit, "from", LIVE)),
+        ),
+        BehaviourChange(
+            "blocked stages",
+            "a stage raises no alert of its own while its broker, the store or a service that it needs has one.",
+            units(lambda unit: unit.stage),
+        ),
+        BehaviourChange(
+            "backups",
+            "off-site backups hold the whole directory of platform.yaml. List large files in `backup.exclude`.",
+            units(affected.is_offsite_backup),
+        ),
+        BehaviourChange(
+            "clusters",
+            "in a cluster, a server without `alerts.to` sends its alerts to the destinations of the others.",
+            platform_if(lambda platform: platform.units and not platform.alerts.to),
+        ),
+        BehaviourChange(
+            "deployment plans",
+            "a node that lacks one of the two releases reports no `waves`. Deploy from a node that runs the app.",
+            units(lambda unit: unit.node),
+        ),
+        BehaviourChange(
+            "PID 1",
+            "as PID 1 of a container, `hw up` prints the output of units and stops the platform on SIGTERM.",
+            platform_if(lambda platform: platform.units),
+        ),
+        BehaviourChange(
+            "Python 3.9 and 3.10",
+            "a program that imports only `headworks.unit` does not get the packages of Headworks. If it needs them, "
+            "start it with `python`.",
+            units(affected.runs_old_python),
+        ),
+        BehaviourChange(
+            "bundle and package",
+            "the bundle and the package run Python 3.13. If you switch to one of them, reinstall the plugin.",
+            units(lambda unit: unit.stage and unit.stage.plugin),
+        ),
+    ),
+    "0.5.0": (
+        BehaviourChange(
+            "rules",
+            "a rule also judges the readings of a device whose clock is slow, frozen or was set back.",
+            units(affected.has_threshold),
+        ),
+        BehaviourChange(
+            "device clocks",
+            "a device clock that is off by over a minute raises a warning. Correct the clock or its time zone.",
+            units(affected.reads_device_times),
+        ),
+        BehaviourChange(
+            "redrives",
+            "archives, queries and charts omit the copies that `hw topic redrive` appends for another reader.",
+            units(affected.archives_topic),
+        ),
+        BehaviourChange(
+            "division",
+            "`/` keeps the remainder in stages, rules and converters, so `7 / 2` is 3.5. For 3, write `7 // 2`.",
+            affected.queries(divides),
+            edition=2,
+            before="`/` truncates the quotient of two integers, so `7 / 2` is 3.",
+        ),
+        BehaviourChange(
+            "time zone",
+            "queries, `--from` and exports use the `zone` of platform.yaml.",
+            platform_if(lambda platform: platform.zone != "UTC"),
+            edition=2,
+            before="queries, `--from` and exports ignore the `zone` of platform.yaml.",
+        ),
+        BehaviourChange(
+            "plans",
+            "`hw plan` and `hw deploy --plan` fail if the plan cannot be applied.",
+            platform_if(lambda _: True),
+            edition=2,
+            before="`hw plan` and `hw deploy --plan` only warn if the plan cannot be applied.",
+        ),
+    ),
+}
+EDITION_CHANGES = tuple(change for changes in CHANGES.values() for change in changes if change.edition > 1)
