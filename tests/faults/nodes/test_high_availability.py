@@ -179,8 +179,7 @@ def set_up(first: Site, workload: Workload) -> None:
     first.hw("topic", "migrate", "kafka", timeout_s=SLOW_S).good()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("in_turn", [pytest.param("", id="short"), "abc"])
+@pytest.mark.parametrize("in_turn", [pytest.param("", id="short"), pytest.param("abc", marks=pytest.mark.slow)])
 def test_records_and_singletons_survive_lost_servers(in_turn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{Path(program('etcd')).parent}")
     conda.jars("kafka")

@@ -25,7 +25,6 @@ def start_backup(box: Machine, repository: Path, new_snapshots: int) -> None:
     wait_for(has_snapshots, "a part of the backup", timeout_s=COMMAND_S)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_backups_continue_after_power_cuts_and_lose_nothing() -> None:
     with machine() as box:

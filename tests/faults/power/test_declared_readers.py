@@ -110,7 +110,6 @@ def test_readers_outlast_a_year(box: Machine) -> None:
     assert "deleted" not in reported(box)
 
 
-@pytest.mark.slow
 def test_a_small_disk_is_trimmed_and_then_refuses_writes() -> None:
     with machine(40) as box:
         box.up(SMALL_DISK)

@@ -16,6 +16,7 @@ from headworks.client import Client
 from headworks.config.recipes.pins import read_pins
 from support.power_cuts import Machine, machine
 from support.shipped_recipes import declare
+from support.sizes import slow_except
 from support.waiting import wait_for
 
 WARNING = "recent uploads may be lost"
@@ -44,8 +45,7 @@ def reboot(box: Machine, *, journal: bool = False) -> None:
     box.hw("up", "--wait").good()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("journal", [False, True])
+@pytest.mark.parametrize("journal", slow_except([False, True], False))
 def test_acknowledged_s3_changes_survive_a_power_cut(journal: bool) -> None:
     with machine() as box, s3(box) as client:
         expected: dict[str, bytes] = {}

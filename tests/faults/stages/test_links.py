@@ -34,7 +34,7 @@ from support.channel_kills import kill_channels
 from support.fake_time import FakeClock
 from support.kafka_line import kafka_line
 from support.ports import own_folder
-from support.sizes import size
+from support.sizes import size, slow_except
 from support.stages import catch_up, produce, running_stage, stages_by_hand, values
 from support.waiting import TIMEOUT_S, wait_for
 
@@ -69,9 +69,8 @@ def write_hour(address: str, clock: FakeClock, hour: int) -> None:
         wait_for(lambda: client.producer().append("raw", records), "a broker whose clock has followed")
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(FIRST_S)
-@pytest.mark.parametrize("forgets", [False, True])
+@pytest.mark.parametrize("forgets", slow_except([False, True], True))
 def test_a_link_recovers_from_a_72_hour_outage(forgets: bool, tmp_path: Path) -> None:
     """Two links are cut during a commit, one before Kafka receives it and one after. All clocks advance.
 

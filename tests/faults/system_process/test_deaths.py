@@ -73,7 +73,6 @@ def test_the_system_process_recovers_from_a_crash_at_each_start_and_stop_step(po
         _all_once(platform, diary)
 
 
-@pytest.mark.slow
 def test_units_keep_running_through_repeated_system_process_crashes() -> None:
     chance = random.Random(7)
     with running() as platform:

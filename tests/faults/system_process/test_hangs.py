@@ -174,3 +174,4 @@ def test_the_heartbeat_stops_while_a_rule_is_blocked(plant: Plant) -> None:
     file.write_text(original.replace("topics: {", "topics: {alerts.hot: {}, "))
     box.hw("apply").good()
     plant.await_(lambda: len(pings) > count + 2, "further heartbeats")
+    box.hw("topic", "produce", "a", '{"celsius": 20}').good()  # ends the alarm for the next test

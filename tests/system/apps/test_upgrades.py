@@ -26,6 +26,8 @@ from support.ports import free_port
 from support.sizes import size
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 SERVER = """
 import os, select, signal, socket, sys, time
 server, word = socket.socket(fileno=3), sys.argv[1]

@@ -185,7 +185,6 @@ def test_a_change_of_the_key_survives_an_interruption_at_each_step() -> None:
         assert offsite_of(here.home).restic.key == " changed by another node "
 
 
-@pytest.mark.slow
 def test_scheduled_backups_find_damage_daily_and_mark_the_backups_that_are_lost() -> None:
     with site() as here:
         up(here, every="1h")

@@ -297,16 +297,16 @@ def test_a_push_arrives_at_once(platform: Platform) -> None:
     assert median(waits) < 0.5
 
 
-def test_pushes_reach_asyncio_clients(platform: Platform, web: Unit) -> None:
+def test_pushes_reach_asyncio_clients(platform: Platform, other: Unit) -> None:
     async def first() -> str:
-        async for push in aio.pushes(web):
+        async for push in aio.pushes(other):
             if push.kind == "tune":
                 return push.kind
         return ""
 
     async def whole() -> str:
         listening = asyncio.create_task(first())
-        body = {"targets": ["main/web.1"], "kind": "tune"}
+        body = {"targets": ["other/web"], "kind": "tune"}
         assert (await asyncio.to_thread(platform.call, "POST", "/v1/pushes", body))[0] == 200
         return await asyncio.wait_for(listening, 60)
 

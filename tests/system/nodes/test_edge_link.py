@@ -20,6 +20,8 @@ from support.ports import free_port
 from support.tunnels import ssh_processes, wait_for_tunnel, with_openssh
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 PROBE = 'services: {sleeper: {command: [sh, -c, "echo measured; exec sleep 86400"], ready: spawned}}'
 
 

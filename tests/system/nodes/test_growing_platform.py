@@ -16,6 +16,8 @@ from support.cli import Done, Site
 from support.machines import machines
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 SHOP = """
 version: 1
 app: shop

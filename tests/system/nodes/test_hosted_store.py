@@ -24,6 +24,8 @@ from support.machines import machines
 from support.ports import free_port
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 APP = """
 version: 1
 app: coord

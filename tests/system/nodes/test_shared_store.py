@@ -24,6 +24,8 @@ from support.postgresql import Server, postgresql
 from support.waiting import wait_for
 from support.zookeeper import zookeeper
 
+pytestmark = pytest.mark.ordered
+
 APP = """
 version: 1
 app: shop

@@ -22,6 +22,8 @@ from support.machines import machines, power_off
 from support.node_topics import WRITER, given, is_reading, lines, values
 from support.waiting import TIMEOUT_S, wait_for
 
+pytestmark = pytest.mark.ordered
+
 EDGE = """
 topics:
   numbers: {}

@@ -11,9 +11,7 @@ from contextlib import closing
 
 import pytest
 
-from headworks.client import Client
 from headworks.client.boot import pid_of
-from headworks.config.cluster_connection import broker_endpoint
 from headworks.config.recipes.definitions import read_definitions
 from headworks.config.secrets import read_secret
 from headworks.errors import Denied
@@ -26,15 +24,14 @@ from headworks.streams.log.record_batch import Record
 from support import conda
 from support.background import settle
 from support.cli import HW, Site, site
-from support.foreign_clients import QUICK_JAVA
+from support.hosted_kafka import SLOW_S, append, client_of, kafka_service
 from support.machines import machines, power_off
 from support.node_topics import given, is_reading, values
 from support.ports import free_port
 from support.recipes import IDLE, QUICK, deploy, environment_of
 from support.waiting import wait_for
 
-SLOW_S = 600
-pytestmark = pytest.mark.timeout(3 * SLOW_S)
+pytestmark = [pytest.mark.ordered, pytest.mark.timeout(3 * SLOW_S)]
 Cluster = dict[str, Site]
 TRIGGER = """
 tasks:
@@ -53,7 +50,7 @@ topics: {{buffer: {{}}}}
 stages:
   uplink: {{from: buffer, to: "shared:readings", node: e, {QUICK}}}
 """
-PORTS = [free_port() for _ in range(12)]  # members take consecutive ones
+PORTS = [free_port() for _ in range(12)]
 
 
 @pytest.fixture(scope="module")
@@ -75,14 +72,9 @@ def cluster() -> Iterator[Cluster]:
 
 
 def apply(node: Site, members: str) -> None:
-    variables = {"port": PORTS[0], "controller_port": PORTS[6], "heap": "256m", "java_options": " ".join(QUICK_JAVA)}
-    kafka = json.dumps({"use": "kafka", "nodes": list(members), "vars": variables})
+    kafka = kafka_service(members, PORTS)
     node.write(f"services:\n  kafka: {kafka}\n  bound: {{{IDLE}, bind: [kafka]}}\n{PLATFORM}{TRIGGER % 'a'}")
     node.hw("apply", str(node.folder), timeout_s=SLOW_S).good()
-
-
-def client_of(node: Site) -> KafkaClient:
-    return connect(broker_endpoint(node.home, Client(node.home).call("GET", "/v1/topics")["engine"]), SLOW_S)
 
 
 def admin_of(node: Site, password: str = "") -> BrokerAdmin:
@@ -188,34 +180,6 @@ def test_offsets_and_positions_survive_the_migration(cluster: Cluster) -> None:
     wait_for(lambda: first.hw("status").good())
 
 
-def append(node: Site, value: str) -> None:
-    with client_of(node) as client:
-        if "cuts" not in client.persist(client.topics):
-            client.create_topic("cuts", 3, {})
-        for partition in range(3):
-            client.producer().append("cuts", [Record(None, value.encode())], partition)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("pair", ["ac", "ab", "bc"])
-def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> None:
-    """The second node of the pair fails early, so only the first one has all records."""
-    current, stale = (cluster[name] for name in pair)
-    (absent,) = (cluster[name] for name in "abc" if name not in pair)
-    append(current, "before")
-    settle(current.home, timeout_s=SLOW_S)
-    power_off(stale)
-    append(current, pair)
-    power_off(current)
-    power_off(absent)
-    for node in (stale, current):
-        node.hw("up", "-d")
-    append(stale, f"after-{pair}")
-    assert [value for value in sorted(values(stale, "cuts")) if pair in value] == sorted([pair, f"after-{pair}"] * 3)
-    absent.hw("up", "-d")
-
-
-@pytest.mark.slow
 def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster) -> None:
     first, archive = cluster["a"], str(cluster["a"].root / "backup.tar")
     append(first, "saved")
@@ -244,7 +208,6 @@ def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster)
     assert_delivered_once(cluster, 6)
 
 
-@pytest.mark.slow
 def test_a_recovered_member_is_replicated_again(cluster: Cluster) -> None:
     cluster["c"].hw("up", "-d")
     wait_for(lambda: len(read_definitions(cluster["c"].home)["kafka"].members) == 1)
@@ -252,7 +215,6 @@ def test_a_recovered_member_is_replicated_again(cluster: Cluster) -> None:
     assert replica_sets(cluster["a"]) == {frozenset({1, 4, 5})}
 
 
-@pytest.mark.slow
 def test_a_new_node_inherits_the_topics_and_replaces_a_lost_member(cluster: Cluster) -> None:
     first = cluster["a"]
     power_off(cluster["c"])

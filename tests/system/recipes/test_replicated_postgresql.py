@@ -212,7 +212,6 @@ def test_the_pool_follows_the_primary(cluster: Cluster) -> None:
     check_rows(node, log)
 
 
-@pytest.mark.slow
 def test_a_recovered_standby_gets_new_members(cluster: Cluster) -> None:
     node, port = cluster["c"], free_ports(24)
     apply(node, port, "nodes: [a, c]")

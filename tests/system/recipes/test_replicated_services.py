@@ -22,6 +22,8 @@ from support.nodes import joined
 from support.ports import free_port
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 Cluster = dict[str, Site]
 IDLE = "services:\n  idle:\n    command: [sleep, infinity]\n"
 CLIENT = "  client: {command: [sh, -c, 'echo \"at $DB\"; exec sleep infinity'], bind: [db]}\n"

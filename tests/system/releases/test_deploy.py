@@ -66,23 +66,26 @@ def entries(here: Site, folder: str) -> set[str]:
     return {key.rpartition("/")[2] for key in keys}
 
 
-def test_an_app_is_deployed_and_then_updated(here: Site) -> None:
-    done = here.hw("deploy", str(source(here, "1.0", "hello")), "--json").good()
-    assert done.json["app"] == "shop" and done.json["release"] == "1.0" and "shop 1.0 built in" in done.err
-    assert "hello" in here.hw("logs", "shop/api").out
-    app = here.home / "modules/shop"
-    assert (app / "data/shop.db").read_text() == "x\n" and (app / "data/uploads").is_dir()
-    assert tree(app / "version/1.0")["uploads"] == "-> ../../data/uploads"
-    still = here.until("still", "ready")["pid"]
-    (here.root / "shop/text").write_text("goodbye\n")
-    here.hw("deploy", str(here.root / "shop")).good()  # the same name with other files
-    assert "goodbye" in here.hw("logs", "shop/api").out and versions(here) == {"1.0", "1.0+2"}
-    assert here.units()["still"]["pid"] == still and "sleeper" in here.units()
-    assert (app / "data/shop.db").read_text() == "x\nx\n"
+def test_an_app_is_deployed_and_then_updated() -> None:
+    with site() as here:
+        here.up()
+        done = here.hw("deploy", str(source(here, "1.0", "hello")), "--json").good()
+        assert done.json["app"] == "shop" and done.json["release"] == "1.0" and "shop 1.0 built in" in done.err
+        assert "hello" in here.hw("logs", "shop/api").out
+        app = here.home / "modules/shop"
+        assert (app / "data/shop.db").read_text() == "x\n" and (app / "data/uploads").is_dir()
+        assert tree(app / "version/1.0")["uploads"] == "-> ../../data/uploads"
+        still = here.until("still", "ready")["pid"]
+        (here.root / "shop/text").write_text("goodbye\n")
+        here.hw("deploy", str(here.root / "shop")).good()  # the same name with other files
+        assert "goodbye" in here.hw("logs", "shop/api").out and versions(here) == {"1.0", "1.0+2"}
+        assert here.units()["still"]["pid"] == still and "sleeper" in here.units()
+        assert (app / "data/shop.db").read_text() == "x\nx\n"
 
 
 def test_a_failing_test_changes_nothing(here: Site) -> None:
     here.hw("deploy", str(source(here, "2.0", "two"))).good()
+    settle(here.home)  # older releases are being removed
     before, api = versions(here), here.until("api", "ready")["pid"]
     done = here.hw("deploy", str(source(here, "2.1", "bad", "[[sh, -c, 'echo no apples; exit 3']]")))
     assert done.code == 1 and "  no apples" in done.err

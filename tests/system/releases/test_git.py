@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -53,11 +54,17 @@ class Clone:
         return self.git("rev-parse", "HEAD").stdout.strip()
 
 
-@pytest.fixture(scope="module")
-def here() -> Iterator[Site]:
+@contextmanager
+def site_with_remote() -> Iterator[Site]:
     with site() as test_site:
         test_site.up()
         test_site.hw("git-remote", "shop").good()
+        yield test_site
+
+
+@pytest.fixture(scope="module")
+def here() -> Iterator[Site]:
+    with site_with_remote() as test_site:
         yield test_site
 
 
@@ -78,16 +85,18 @@ def output(here: Site) -> str:
     return here.hw("logs", "shop/api").out.strip().rpartition("| ")[2]
 
 
-def test_a_push_is_released_and_a_broken_one_refused(here: Site, clone: Clone) -> None:
-    clone.commit("one")
-    done = clone.git("push", "plant", "main")
-    assert done.returncode == 0 and "remote: " in done.stderr and "tested in" in done.stderr, done.stderr
-    assert output(here) == "one"
-    good = branch(here)
-    clone.commit("two", "echo no apples; git status; exit 3")
-    done = clone.git("push", "plant", "main")
-    assert done.returncode != 0 and "no apples" in done.stderr and "exited with status 3" in done.stderr
-    assert branch(here) == good and output(here) == "one"
+def test_a_push_is_released_and_a_broken_one_refused() -> None:
+    with site_with_remote() as here:
+        clone = Clone(here, "first")
+        clone.commit("one")
+        done = clone.git("push", "plant", "main")
+        assert done.returncode == 0 and "remote: " in done.stderr and "tested in" in done.stderr, done.stderr
+        assert output(here) == "one"
+        good = branch(here)
+        clone.commit("two", "echo no apples; git status; exit 3")
+        done = clone.git("push", "plant", "main")
+        assert done.returncode != 0 and "no apples" in done.stderr and "exited with status 3" in done.stderr
+        assert branch(here) == good and output(here) == "one"
 
 
 def test_a_push_is_refused_if_a_unit_fails_its_tests(here: Site, clone: Clone) -> None:

@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -41,8 +42,8 @@ def values(here: Site, topic: str) -> list[Any]:
     return [record["value"] for record in done.json["records"]] if done.code == 0 else []
 
 
-@pytest.fixture(scope="module")
-def here() -> Iterator[Site]:
+@contextmanager
+def site_with_plugin() -> Iterator[Site]:
     with site() as test_site:
         test_site.up()
         add(test_site, "tank_plugins", "1.0", PLUGIN).good()
@@ -50,30 +51,37 @@ def here() -> Iterator[Site]:
         yield test_site
 
 
-def test_a_plugin_is_listed_used_removed_and_replaced(here: Site) -> None:
-    (first,) = here.hw("plugin", "ls", "--json").good().json["plugins"]
-    assert (first["name"], first["package"], first["version"]) == ("level", "tank-plugins", "1.0")
-    assert re.search(rf"level +tank-plugins +1.0 +{first['digest'][:10]}\n", here.hw("versions").good().out)
-    here.hw("topic", "produce", "raw", "0a 0b", "0c no-number", "-k", "tank").good()
-    wait_for(lambda: values(here, "raw.dlq"), "the dead letter")
-    wait_for(lambda: values(here, "levels") == [{"level": 100, "by": "1.0"}, {"level": 110, "by": "1.0"}], "levels")
-    assert "the plugin `level` failed: ValueError" in here.hw("topic", "tail", "raw.dlq", "--json").out
-    assert '"level":100' in here.hw("stage", "try", "decode").good().out
+@pytest.fixture(scope="module")
+def here() -> Iterator[Site]:
+    with site_with_plugin() as test_site:
+        yield test_site
 
-    others = {name: unit["pid"] for name, unit in here.units().items() if name != "decode"}
-    assert here.hw("plugin", "remove", "level").good().out == "removed tank-plugins: level\n"
-    here.hw("topic", "produce", "raw", "0d").good()
-    missing = "cannot find the plugin `level`: it is not installed"
-    wait_for(lambda: missing in here.hw("why", "decode").out, "the stage to say why it waits")
-    wait_for(lambda: len(values(here, "copies")) == 3, "the other stage")
-    assert missing in here.hw("stage", "try", "decode").err and here.hw("plugin", "ls").good().out == "no plugins\n"
-    assert "the plugin `level` is not installed, so `decode` cannot run" in here.hw("apply").good().err
-    assert here.hw("restart", "decode").code == 1 and missing in here.hw("logs", "decode").out
 
-    (second,) = add(here, "tank_plugins", "1.1", PLUGIN).good().json["plugins"]
-    assert second["digest"] != first["digest"]
-    wait_for(lambda: values(here, "levels")[2:] == [{"level": 130, "by": "1.1"}], "the record that has waited")
-    assert others == {name: unit["pid"] for name, unit in here.units().items() if name != "decode"}
+def test_a_plugin_is_listed_used_removed_and_replaced() -> None:
+    with site_with_plugin() as here:
+        (first,) = here.hw("plugin", "ls", "--json").good().json["plugins"]
+        assert (first["name"], first["package"], first["version"]) == ("level", "tank-plugins", "1.0")
+        assert re.search(rf"level +tank-plugins +1.0 +{first['digest'][:10]}\n", here.hw("versions").good().out)
+        here.hw("topic", "produce", "raw", "0a 0b", "0c no-number", "-k", "tank").good()
+        wait_for(lambda: values(here, "raw.dlq"), "the dead letter")
+        wait_for(lambda: values(here, "levels") == [{"level": 100, "by": "1.0"}, {"level": 110, "by": "1.0"}], "levels")
+        assert "the plugin `level` failed: ValueError" in here.hw("topic", "tail", "raw.dlq", "--json").out
+        assert '"level":100' in here.hw("stage", "try", "decode").good().out
+
+        others = {name: unit["pid"] for name, unit in here.units().items() if name != "decode"}
+        assert here.hw("plugin", "remove", "level").good().out == "removed tank-plugins: level\n"
+        here.hw("topic", "produce", "raw", "0d").good()
+        missing = "cannot find the plugin `level`: it is not installed"
+        wait_for(lambda: missing in here.hw("why", "decode").out, "the stage to say why it waits")
+        wait_for(lambda: len(values(here, "copies")) == 3, "the other stage")
+        assert missing in here.hw("stage", "try", "decode").err and here.hw("plugin", "ls").good().out == "no plugins\n"
+        assert "the plugin `level` is not installed, so `decode` cannot run" in here.hw("apply").good().err
+        assert here.hw("restart", "decode").code == 1 and missing in here.hw("logs", "decode").out
+
+        (second,) = add(here, "tank_plugins", "1.1", PLUGIN).good().json["plugins"]
+        assert second["digest"] != first["digest"]
+        wait_for(lambda: values(here, "levels")[2:] == [{"level": 130, "by": "1.1"}], "the record that has waited")
+        assert others == {name: unit["pid"] for name, unit in here.units().items() if name != "decode"}
 
 
 def test_a_stage_that_waits_for_its_plugin_starts_when_it_is_added() -> None:
