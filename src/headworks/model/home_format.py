@@ -92,7 +92,7 @@ def _new_uses(unit: UnitSpec) -> Iterator[UsedSetting]:
 
 
 def _has_integer_division(sql: str) -> bool:
-    return "//" in sql and "//" in re.sub(_STRING_OR_COMMENT, " ", sql)
+    return "//" in sql and re.search("(?<!:)//", re.sub(_STRING_OR_COMMENT, " ", sql)) is not None
 
 
 def stored_specs(state: State) -> Iterator[PlatformSpec | UnitSpec]:

@@ -22,7 +22,7 @@ from headworks.operations.times import instant
 
 BERLIN, IGNORED = PlatformZone("Europe/Berlin", 2), PlatformZone("Europe/Berlin", 1)
 TIMES = [datetime(2025, 12, 31, tzinfo=UTC) + timedelta(minutes=30 * step) for step in range(48 * 367)]
-Query = Callable[[str, PlatformZone], tuple[list[Any], list[str]]]
+Query = Callable[..., tuple[list[Any], list[str]]]
 
 
 @pytest.fixture(scope="module")
@@ -35,9 +35,9 @@ def query(tmp_path_factory: pytest.TempPathFactory) -> Query:
         def files(self, schema: str, name: str) -> list[list[Path]]:
             return [[path]]
 
-    def run(sql: str, zone: PlatformZone) -> tuple[list[Any], list[str]]:
+    def run(sql: str, zone: PlatformZone, guard: engine.Guard | None = None) -> tuple[list[Any], list[str]]:
         catalog, rows = OneFile(None, lambda *_: None, path.parent, Scan()), []
-        engine.run(sql, catalog, "256MB", lambda result: rows.extend(result.rows), zone=zone)
+        engine.run(sql, catalog, "256MB", lambda result: rows.extend(result.rows), guard=guard, zone=zone)
         return rows, catalog.warnings
 
     return run
@@ -127,6 +127,13 @@ def test_version_1_stays_in_utc_and_warns(query: Query, sql: str) -> None:
 )
 def test_version_1_is_silent_if_the_zone_does_not_matter(query: Query, sql: str) -> None:
     assert not query(sql, IGNORED)[1]
+
+
+def test_the_zone_applies_to_the_restricted_queries_of_ssh_users(query: Query) -> None:
+    sql = "select min(time_bucket('1 day', time)) from t"
+    assert query(sql, BERLIN, lambda _: None) == ([("2025-12-31 00:00:00+01",)], [])
+    rows, warnings = query(sql, IGNORED, lambda _: None)
+    assert rows == [("2025-12-31 00:00:00+00",)] and len(warnings) == 1
 
 
 def test_a_zone_that_duckdb_lacks_is_refused(query: Query) -> None:
