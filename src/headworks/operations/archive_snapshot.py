@@ -13,15 +13,16 @@ import pyarrow as pa
 
 from headworks.operations.archive_gaps import ArchiveGaps
 from headworks.operations.archive_overlap import unarchived_ranges
-from headworks.operations.topics.chunks import OffsetRanges, offset_ranges
+from headworks.operations.topics.chunks import IsMissing, OffsetRanges, offset_ranges
 from headworks.stage.archives.expiry_mark import expired_before_ms
 from headworks.stage.archives.file_index import TIME_MIN, FileIndex, Summary, may_have_keys
 from headworks.stage.archives.file_names import day_of
 from headworks.stage.archives.maintenance import same_writers
-from headworks.stage.archives.parquet import Head
+from headworks.stage.archives.parquet import Head, file_prefix
 from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
 from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.kafka.notes import topic_id
+from headworks.streams.client.dead_letters import Original
 from headworks.streams.client.interface import KafkaClient
 
 
@@ -73,6 +74,19 @@ class ArchiveSnapshot:
         kept_from_ms, period = max(self._kept_from_ms, self._expired_before_ms), self._period
         unexpired = (part for part in self._evidence.missing if part.start >= kept_from_ms)
         return sorted(day_of(part.start) for part in unexpired if part.start < period.stop and part.stop > period.start)
+
+    def topic_parts(self, cluster: KafkaClient, topic: str) -> list[tuple[OffsetRanges, range, IsMissing | None]]:
+        """`topic_ranges`, with the test for the archive's own dead letters that were redriven after its last commit."""
+        parts = self.topic_ranges(cluster, topic)
+
+        def is_missing(original: Original) -> bool:
+            return file_prefix(original.group) == self.storage.prefix and not any(
+                original.offset in ranges.get((topic, original.partition), ()) and original.time_ms in times
+                for ranges, times in parts
+            )
+
+        *committed, later = parts
+        return [*((ranges, times, None) for ranges, times in committed), (*later, is_missing)]
 
     def topic_ranges(self, cluster: KafkaClient, topic: str) -> list[tuple[OffsetRanges, range]]:
         """The offsets and times of the records before the archive's oldest row, in its gaps, and after its end.

@@ -15,7 +15,7 @@ from headworks.errors import NotFound, Refused
 from headworks.extras import install_command, is_installed
 from headworks.foundation.durations import duration
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import Address, StageSpec, group_of, without_topic_options
+from headworks.model.stages import FILE_KINDS, Address, StageSpec, group_of, without_topic_options
 from headworks.names import short, split_app
 from headworks.streams.client.interface import KafkaClient
 
@@ -23,8 +23,6 @@ if TYPE_CHECKING:  # these need an extra
     from headworks.operations.archive_snapshot import ArchiveSnapshot
     from headworks.stage.archives.parquet import Head
     from headworks.stage.archives.storage import Storage
-
-FILE_KINDS = ("parquet", "s3")
 
 
 def archive_stages(platform: PlatformSpec, kind: str = "") -> dict[str, UnitSpec]:

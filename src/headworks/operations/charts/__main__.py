@@ -124,8 +124,8 @@ class Charts:
             with archive.history(period, cluster, request.topic) as snapshot:
                 archived = ArchiveScanner(*settings).scan(snapshot, period)
             yield from (Extract({}) for _ in snapshot.fill_index())
-            for ranges, times in snapshot.topic_ranges(cluster, request.topic):  # first, before retention deletes them
-                yield from TopicScanner(*settings).scan(cluster, ranges, times)
+            # The topic goes first, before retention deletes its records.
+            yield from TopicScanner(*settings).scan_unarchived(cluster, request.topic, snapshot)
             warnings.append(snapshot.warning)
         yield from archived
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import tzinfo
 from itertools import compress
 from operator import itemgetter
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -15,11 +15,14 @@ from headworks.foundation.redact import Redactor
 from headworks.operations.charts.cache import ExtractCache
 from headworks.operations.charts.extraction import MISSING, Extract, column_at, extract
 from headworks.operations.charts.request import RECORD_TIME, Selection
-from headworks.operations.topics.chunks import Chunk, OffsetRanges, chunks_in
+from headworks.operations.topics.chunks import Chunk, IsMissing, OffsetRanges, chunks_in
 from headworks.records.record_fields import record_filter, redacted_record
 from headworks.records.typed_records import decode_fields
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Fields, Record
+
+if TYPE_CHECKING:  # it needs an extra
+    from headworks.operations.archive_snapshot import ArchiveSnapshot
 
 GROUP_RECORDS = 4000  # decoded at once
 SEARCHED_KEYS_MAX = 16  # each takes a pass over the bytes
@@ -34,11 +37,18 @@ class TopicScanner:
     def __init__(self, selection: Selection, zone: tzinfo, redactor: Redactor, cache: ExtractCache) -> None:
         self._selection, self._zone, self._redactor, self._cache = selection, zone, redactor, cache
 
-    def scan(self, cluster: KafkaClient, ranges: OffsetRanges, period: range) -> Iterator[Extract]:
+    def scan(
+        self, cluster: KafkaClient, ranges: OffsetRanges, period: range, is_missing: IsMissing | None = None
+    ) -> Iterator[Extract]:
         """Yields at least once for each chunk."""
         for partition, offsets in ranges.items():
-            for chunk in chunks_in(cluster, {partition: offsets}):
+            for chunk in chunks_in(cluster, {partition: offsets}, is_missing):
                 yield from self._extracts(chunk, partition[1], period) or [Extract({})]
+
+    def scan_unarchived(self, cluster: KafkaClient, topic: str, archive: ArchiveSnapshot) -> Iterator[Extract]:
+        """`scan` for the records that an archive lacks."""
+        for part in archive.topic_parts(cluster, topic):
+            yield from self.scan(cluster, *part)
 
     def _extracts(self, chunk: Chunk, partition: int, period: range) -> list[Extract]:
         selection, redactor = self._selection, self._redactor
@@ -58,7 +68,8 @@ class TopicScanner:
                 records = [redacted_record(Record(*record), redactor) for record in records]
             if records := [record for record in records if test(partition, Record(*record))] if test else records:
                 extracts.append(self._extract(records, selection))
-        self._cache.put(key, period, (min(bounds, default=0), max(bounds, default=0)), extracts)
+        if chunk.is_cacheable:
+            self._cache.put(key, period, (min(bounds, default=0), max(bounds, default=0)), extracts)
         return extracts
 
     def _extract(self, records: Sequence[Fields], selection: Selection) -> Extract:

@@ -158,7 +158,7 @@ class TopicConversion:
         if encoded := {key.encode() for key in keys}:  # a binary key has another text
             records = (record for record in records if record.key in encoded or not (record.key or b"").isascii())
         converted = self._convert(_groups(records))
-        if is_pure and self._schema == schema:  # the reader follows changes of the schema
+        if is_pure and chunk.is_cacheable and self._schema == schema:  # the reader follows changes of the schema
             self._cache.put(key, msgspec.msgpack.encode(converted))
         self._add(converted)
 
@@ -171,7 +171,9 @@ class TopicConversion:
         key = _key(chunk.digest)
         if (bounds := self._cache.get(key)) is None:
             times = [record.timestamp_ms for record in chunk.records()]
-            self._cache.put(key, bounds := msgspec.msgpack.encode((min(times, default=0), max(times, default=-1))))
+            bounds = msgspec.msgpack.encode((min(times, default=0), max(times, default=-1)))
+            if chunk.is_cacheable:
+                self._cache.put(key, bounds)
         oldest_ms, newest_ms = msgspec.msgpack.decode(bounds)
         return range(oldest_ms, newest_ms + 1)
 

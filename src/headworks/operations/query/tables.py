@@ -14,10 +14,11 @@ import pyarrow.parquet as pq
 from headworks.client import Client
 from headworks.errors import Corrupt, NotFound
 from headworks.foundation.sizes import pluralize
+from headworks.model.stages import FILE_KINDS
 from headworks.native.files import link_file
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.archive_snapshot import ArchiveSnapshot
-from headworks.operations.archives import FILE_KINDS, ParquetArchive, archive_of_topic, archive_stages
+from headworks.operations.archives import ParquetArchive, archive_of_topic, archive_stages
 from headworks.operations.listener import Reporter
 from headworks.operations.query.cache import QueryCache
 from headworks.operations.query.conversion import TopicConversion
@@ -110,7 +111,9 @@ class TableCatalog:
         """With `archive`, only the records that it lacks."""
         period, rows = self.scan
         parts = (
-            archive.topic_ranges(cluster, name) if archive else [(offset_ranges(cluster, name, period.start), period)]
+            archive.topic_parts(cluster, name)
+            if archive
+            else [(offset_ranges(cluster, name, period.start), period, None)]
         )
         keys = self.keys if archive else ()  # the columns of a topic depend on all of its keys
         self.has_skipped_keys |= bool(keys)
@@ -118,7 +121,12 @@ class TableCatalog:
             topic = TopicConversion(name, reader, directory, cache)
             if archive:
                 topic.continue_from(archive.head.schema)
-            for chunk, times in ((chunk, times) for ranges, times in parts for chunk in chunks_in(cluster, ranges)):
+            chunks = (
+                (chunk, times)
+                for ranges, times, is_missing in parts
+                for chunk in chunks_in(cluster, ranges, is_missing)
+            )
+            for chunk, times in chunks:
                 topic.add_chunk(chunk, times, keys)
                 if rows is not None and topic.rows >= rows:
                     break

@@ -4,6 +4,8 @@ Every query fetches the records that it needs, so the broker checks permissions 
 cheap; only unpacking and converting are worth caching. Chunks end at fixed offsets, so appends and retention change
 only the first and last chunk of a partition.
 
+A chunk omits the copies that a redrive has appended, because their originals are in the topic too.
+
 Read next: `operations/query/conversion.py`, `operations/charts/topic_scan.py`.
 """
 
@@ -11,7 +13,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from operator import itemgetter
 from typing import Any
 
@@ -19,6 +21,7 @@ import msgspec
 
 from headworks.errors import Unavailable
 from headworks.operations.topics.records import partitions_of
+from headworks.streams.client.dead_letters import Original, archive_of, as_original, has_redriven, is_copy, original_of
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch, TopicPartition
 from headworks.streams.log.record_batch import Fields, Record, search_keys, unpack_into
 
@@ -29,12 +32,15 @@ WAIT_MS = 10_000  # for records that are known to exist
 # A batch that is still packed, or one record of an external cluster; the bytes that identify it; its record count.
 _Piece = tuple[StoredBatch | Record, bytes, int]
 OffsetRanges = dict[TopicPartition, range]
+IsMissing = Callable[[Original], bool]  # whether a history lacks a record that its archive has dead-lettered
 
 
 class Chunk:
-    """Equal digests mean equal records."""
+    """Equal digests mean equal records, unless reading them has cleared `is_cacheable`."""
 
-    def __init__(self) -> None:
+    def __init__(self, topic: str = "", is_missing: IsMissing | None = None) -> None:
+        self._topic, self._is_missing = topic, is_missing
+        self.is_cacheable = True
         self._sources: list[tuple[StoredBatch | Record, range]] = []
         self._hash = hashlib.sha256()
         self.count = self.size_bytes = 0
@@ -60,11 +66,24 @@ class Chunk:
         """Unpacks one batch at a time, because a compressed chunk can be much larger than its bytes."""
         for source, offsets in self._sources:
             if not isinstance(source, StoredBatch):
-                yield source
+                records = [source]
             elif source.header.base_offset not in offsets or source.header.last_offset not in offsets:
-                yield from (record for record in source.records if record.offset in offsets)
+                records = [record for record in source.records if record.offset in offsets]
             else:
-                yield from source.records
+                records = source.records
+            yield from self._without_copies(records) if has_redriven(records) else records
+
+    def _without_copies(self, rows: Sequence[Fields]) -> list[Record]:
+        """A copy that is on its way to an archive stands in for an original that the history lacks."""
+        kept = []
+        for record in map(Record._make, rows):
+            if not is_copy(record, self._topic):
+                kept.append(record)
+            elif (original := original_of(record, self._topic)) and archive_of(original.group):
+                self.is_cacheable = False
+                if self._is_missing is not None and self._is_missing(original):
+                    kept.append(as_original(record))
+        return kept
 
     def groups(self, records_min: int, keys: Sequence[bytes] = ()) -> Iterator[list[Fields]]:
         """The records as plain tuples, which is faster. A group also ends after `CHUNK_BYTES_MAX` of values.
@@ -77,7 +96,9 @@ class Chunk:
             if isinstance(source, StoredBatch):
                 rows = search_keys(source.data, keys) if keys else unpack_into(tuple, source.data)
             is_partial = rows and (rows[0][-1] not in offsets or rows[-1][-1] not in offsets)
-            group += [row for row in rows if row[-1] in offsets] if is_partial else rows
+            if is_partial:
+                rows = [row for row in rows if row[-1] in offsets]
+            group += self._without_copies(rows) if has_redriven(rows) else rows
             size_bytes += sum(map(len, filter(None, map(itemgetter(1), rows))))
             if group and (len(group) >= records_min or size_bytes >= CHUNK_BYTES_MAX):
                 yield group
@@ -93,16 +114,17 @@ def offset_ranges(cluster: KafkaClient, name: str, since_ms: int, *, only: int |
     return {partition: range(starts[partition], ends[partition]) for partition in partitions}
 
 
-def chunks_in(cluster: KafkaClient, ranges: OffsetRanges) -> Iterator[Chunk]:
-    """The records at these offsets."""
-    chunk, previous = Chunk(), None
+def chunks_in(cluster: KafkaClient, ranges: OffsetRanges, is_missing: IsMissing | None = None) -> Iterator[Chunk]:
+    """The records at these offsets of one topic."""
+    topic = next((name for name, _ in ranges), "")
+    chunk, previous = Chunk(topic, is_missing), None
     for partition, piece in _pieces(cluster, ranges):
         source = piece[0]
         offset = source.header.base_offset if isinstance(source, StoredBatch) else source.offset
         span = partition, offset // CHUNK_OFFSETS
         if chunk.size_bytes >= CHUNK_BYTES_MAX or (span != previous and chunk.count >= CHUNK_RECORDS_MIN):
             yield chunk
-            chunk = Chunk()
+            chunk = Chunk(topic, is_missing)
         chunk.add(piece, ranges[partition])
         previous = span
     if chunk.count:

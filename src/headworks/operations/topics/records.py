@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 
 import msgspec
@@ -11,6 +11,7 @@ import msgspec
 from headworks.client.responses import Topics
 from headworks.errors import Corrupt, NotFound, Refused, Unavailable
 from headworks.model.specs import TopicSpec
+from headworks.streams.client.dead_letters import is_copy
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
 from headworks.streams.log.record_batch import Record
 
@@ -68,7 +69,12 @@ def follow_records(
             return
 
 
-def last_records(cluster: KafkaClient, ends: Mapping[TopicPartition, int], count: int) -> list[tuple[int, Record]]:
+def last_records(
+    cluster: KafkaClient,
+    ends: Mapping[TopicPartition, int],
+    count: int,
+    is_omitted: Callable[[Record], bool] = lambda _: False,
+) -> list[tuple[int, Record]]:
     """Read at least the last `count` records of each partition, if it has that many.
 
     Transactions and compaction leave gaps in the offsets, so this reads progressively further back.
@@ -77,7 +83,7 @@ def last_records(cluster: KafkaClient, ends: Mapping[TopicPartition, int], count
     records, counts = list[tuple[int, Record]](), Counter[int]()
     while until := {key: at for key, at in until.items() if at > starts[key] and counts[key[1]] < count}:
         positions = {key: max(starts[key], at - span) for key, at in until.items()}
-        earlier = list(follow_records(cluster, dict(positions), until))
+        earlier = [item for item in follow_records(cluster, dict(positions), until) if not is_omitted(item[1])]
         counts.update(partition for partition, _ in earlier)
         records, until, span = earlier + records, positions, 2 * span
     return records
@@ -92,8 +98,9 @@ def newest(records: Iterable[tuple[int, Record]], count: int) -> list[tuple[int,
 
 
 def newest_records(cluster: KafkaClient, name: str, count: int) -> list[tuple[int, Record]]:
-    """The newest records of a topic with their partitions, in timestamp order."""
-    return newest(last_records(cluster, cluster.offsets(partitions_of(cluster, name), END), count), count)
+    """The newest records of a topic with their partitions, in timestamp order, without the copies of redrives."""
+    ends = cluster.offsets(partitions_of(cluster, name), END)
+    return newest(last_records(cluster, ends, count, lambda record: is_copy(record, name)), count)
 
 
 def _time_order(item: tuple[int, Record]) -> tuple[int, int]:

@@ -82,7 +82,7 @@ class Routes:
         elif stage_of_group(group) and not self._stage_reads(group, source):
             problem = f"it is for {group}, which does not read the topic {source}"
             hint = "use --all-readers to send it to the topic's current consumers"
-        elif self._is_compacted(source):
+        elif self.is_compacted(source):
             return Route(source, "")
         elif self._is_former_target(group):
             problem = f"it is for {group}, and that stage no longer has this target"
@@ -105,7 +105,7 @@ class Routes:
         """In a cluster, another node may have a stage of the same name with other targets."""
         return self._is_single_node and stage_of_group(group) in self._readers.stages and not self._is_local(group)
 
-    def _is_compacted(self, topic: str) -> bool:
+    def is_compacted(self, topic: str) -> bool:
         """In a compacted topic the record replaces the original, so a consumer that skips it may never see its key."""
         return topic in self._existing_topics and "compact" in self._configs(topic).get("cleanup.policy", "")
 
@@ -163,7 +163,8 @@ def _send(writer: Transactions, topic: str, batch: Sequence[tuple[int, Record]],
 
     def append() -> None:
         for letter, route in routed:
-            writer.append(route.topic, [dead_letters.redriven(letter, *route)])
+            record = dead_letters.redriven(letter, *route, replaces_original=routes.is_compacted(route.topic))
+            writer.append(route.topic, [record])
 
     try:
         try:

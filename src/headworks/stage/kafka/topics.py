@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from headworks.errors import Conflict, Refused, Unavailable
-from headworks.model.stages import Start
+from headworks.model.stages import FILE_KINDS, Start
 from headworks.stage.interface import Backlog, Batch, FormerSource, Position
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain import Chain, Handover, stable_notes
@@ -24,7 +24,7 @@ from headworks.stage.kafka.fetch_buffer import FetchBuffer
 from headworks.stage.kafka.notes import Noted, of_kind
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.route import Route
-from headworks.streams.client.dead_letters import REDRIVEN, for_group
+from headworks.streams.client.dead_letters import for_group, has_redriven, is_archived_already
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.log.record_batch import Record
@@ -53,7 +53,10 @@ class OffsetPositions(Sequence[Position]):
 class TopicSource:
     """`Source` for a topic. With `is_own`, the target shares its cluster and commits the group's offsets."""
 
-    def __init__(self, client: KafkaClient, topic: str, group: str, chain: Chain, *, is_own: bool) -> None:
+    def __init__(
+        self, client: KafkaClient, topic: str, group: str, chain: Chain, *, is_own: bool, is_archive: bool = False
+    ) -> None:
+        self._is_archive = is_archive
         self._client, self._chain, self._is_own = client, chain, is_own
         self._topic, self._group = topic, group
         self._handover = Handover(client, self._group, self._topic, chain)
@@ -180,6 +183,8 @@ class TopicSource:
 
     def _batch(self, partition: int, records: list[Record], following: int) -> Batch:
         if self._has_redriven(records):
+            if self._is_archive:
+                records = [record for record in records if not is_archived_already(record, self._topic, self._group)]
             records = [own for record in records if (own := for_group(record, self._topic, self._group))]
         return Batch(partition, records, OffsetPositions(records, self._id), Position(following, self._id))
 
@@ -271,14 +276,12 @@ class FormerTopic(TopicSource):
         self._handover.pause(self._topic, {number: position.offset for number, position in places.items()}, self._id)
 
 
-def has_redriven(records: Sequence[Record]) -> bool:
-    """Whether any record is a redriven dead letter, which only one consumer group may read."""
-    return any(name.startswith(REDRIVEN) for headers in {record.headers for record in records} for name, _ in headers)
-
-
 def create_source(route: Route) -> TopicSource:
     """The constructor of topic sources."""
     client = route.client(route.source)
     if isinstance(client, EmbeddedClient) and isinstance(route.stopping, PollableEvent):
         client.cancel = route.stopping
-    return TopicSource(client, route.source.name, route.source_group, route.chain, is_own=route.same_cluster)
+    is_archive = route.target.kind in FILE_KINDS
+    return TopicSource(
+        client, route.source.name, route.source_group, route.chain, is_own=route.same_cluster, is_archive=is_archive
+    )

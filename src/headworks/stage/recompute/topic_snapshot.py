@@ -14,7 +14,7 @@ from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.recompute.messages import OVERTAKEN
 from headworks.stage.recompute.ranges import NEVER_MS, TimeRange
 from headworks.stage.recompute.spool import CHUNK_RECORDS
-from headworks.streams.client.dead_letters import REDRIVEN, for_group
+from headworks.streams.client.dead_letters import for_group, has_redriven, is_copy
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch
 from headworks.streams.log.producer_state import TRANSACTIONAL
 from headworks.streams.log.record_batch import Record
@@ -96,7 +96,9 @@ class TopicSnapshot:
         while offset < end:
             for batch in self._client.persist(partial(self._fetch, partition, offset)):
                 records = [record for record in batch.records if offset <= record.offset < end]
-                if any(name == REDRIVEN for headers in {record.headers for record in records} for name, _ in headers):
+                if has_redriven(records):
+                    if group == _NO_READER:
+                        records = [record for record in records if not is_copy(record, self.name)]
                     records = [own for record in records if (own := for_group(record, self.name, group))]
                 yield batch, records
                 offset = batch.following

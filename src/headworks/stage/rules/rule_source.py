@@ -7,10 +7,11 @@ from collections import deque
 from collections.abc import Mapping
 from functools import partial
 
-from headworks.stage.kafka.topics import TopicSource, has_redriven
+from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.route import Route
 from headworks.stage.rules.decoded_batch import DecodedBatch
 from headworks.stage.rules.topic_feed import Fetched, TopicFeed, feed_of
+from headworks.streams.client.dead_letters import has_redriven
 from headworks.streams.log.record_batch import Record
 
 OBSERVATIONS_MAX = 1000

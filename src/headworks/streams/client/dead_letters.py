@@ -17,23 +17,30 @@ A redriven record has `hw-redriven-for: TOPIC GROUP`, and other groups skip it. 
 has no effect when a program copies the record elsewhere. The record gets the current time, or retention could delete it
 immediately; `hw-redriven-time` holds the original timestamp, which stages restore.
 
+The original stays in the topic, so the redriven record is a copy that queries, charts and archives must not count
+(`is_copy`). `hw-redriven-from: TOPIC PARTITION OFFSET GROUP` identifies the original and the group that failed on it.
+
 Pure. Used by `headworks/unit/topics.py`, `hw topic produce` and `redrive`.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
+from operator import itemgetter
+from typing import NamedTuple
 
 from headworks.model.record_schema import record_schema
 from headworks.model.schema_versions import converters_for
 from headworks.model.specs import TopicSpec
-from headworks.model.stages import stage_of_group
-from headworks.streams.log.record_batch import Headers, Record, header_text
+from headworks.model.stages import FILE_KINDS, stage_of_group, target_of_group
+from headworks.streams.log.record_batch import Fields, Headers, Record, header_text
 
 DEAD = ".dlq"
 DEAD_HEADER = "hw-dead-"
 REDRIVEN = "hw-redriven"  # the number of redrives
 REDRIVEN_FOR = "hw-redriven-for"
+REDRIVEN_FROM = "hw-redriven-from"
 REDRIVEN_TIME = "hw-redriven-time"  # in milliseconds since the epoch
 TABLE = f"{DEAD_HEADER}table"
 BEFORE_TOPIC = f"{DEAD_HEADER}before-topic"  # the record came from a source that cannot be replayed
@@ -41,6 +48,16 @@ WINDOW_RESULT = "hw-window-result"  # marks a result that a target has refused; 
 REASON_BYTES_MAX = 2000
 _TIMESTAMP = re.compile(r"[0-9]{1,18}")
 _NOT_IN_TOPICS = re.compile(r"[^A-Za-z0-9._-]")
+_ORIGINAL = re.compile(r"(\S+) ([0-9]{1,9}) ([0-9]{1,18}) (.*)")
+
+
+class Original(NamedTuple):
+    """The record that a redrive has copied. `group` has failed on it, and `time_ms` is its timestamp."""
+
+    partition: int
+    offset: int
+    group: str
+    time_ms: int
 
 
 def topic_for(source: str) -> str:
@@ -98,11 +115,11 @@ def dead(record: Record, origin: tuple[str, int], group: str, attempts: int, rea
 
 def alive(record: Record) -> Record:
     """Strip the dead-letter and redrive-recipient headers."""
-    kept = (header for header in record.headers if not header[0].startswith(DEAD_HEADER) and header[0] != REDRIVEN_FOR)
+    kept = (header for header in record.headers if not header[0].startswith((DEAD_HEADER, REDRIVEN_FOR, REDRIVEN_FROM)))
     return record._replace(headers=tuple(kept))
 
 
-def redriven(record: Record, topic: str = "", group: str = "") -> Record:
+def redriven(record: Record, topic: str = "", group: str = "", *, replaces_original: bool = False) -> Record:
     """Prepare a dead letter for redriving to one group or, without `group`, to all consumers."""
     times = header_text(record, REDRIVEN)
     others = tuple(header for header in alive(record).headers if header[0] not in (REDRIVEN, REDRIVEN_TIME))
@@ -110,6 +127,9 @@ def redriven(record: Record, topic: str = "", group: str = "") -> Record:
     others += ((REDRIVEN_TIME, str(original).encode()),)
     count = int(times) + 1 if times.isdecimal() else 1
     address = ((REDRIVEN_FOR, f"{topic} {group}".encode()),) if group else ()
+    origin = " ".join([topic, *(header_text(record, DEAD_HEADER + name) for name in ("partition", "offset", "group"))])
+    if _ORIGINAL.fullmatch(origin) and not replaces_original:
+        others += ((REDRIVEN_FROM, origin.encode()),)
     return record._replace(headers=(*others, (REDRIVEN, str(count).encode()), *address), timestamp_ms=0)
 
 
@@ -120,6 +140,36 @@ def recipient(record: Record, topic: str) -> str:
             where, _, group = value.decode("utf-8", "replace").partition(" ")
             return group if where == topic else ""
     return ""
+
+
+def has_redriven(records: Iterable[Fields]) -> bool:
+    """Whether any record was redriven, here or upstream. Faster than examining each."""
+    return any(name.startswith(REDRIVEN) for headers in set(map(itemgetter(2), records)) for name, _ in headers)
+
+
+def original_of(record: Record, topic: str) -> Original | None:
+    """None unless the record was redriven to this topic. Versions up to 0.4.0 did not note the original."""
+    match, time_ms = _ORIGINAL.fullmatch(header_text(record, REDRIVEN_FROM)), header_text(record, REDRIVEN_TIME)
+    if match is None or match[1] != topic or not _TIMESTAMP.fullmatch(time_ms):
+        return None
+    return Original(int(match[2]), int(match[3]), match[4], int(time_ms))
+
+
+def is_copy(record: Record, topic: str) -> bool:
+    """Whether a record only repeats an earlier one of this topic, for a reader that has failed on it."""
+    return bool(recipient(record, topic)) or original_of(record, topic) is not None
+
+
+def archive_of(group: str) -> tuple[str, str] | None:
+    """The stage and kind of the archive that reads as a group, which outlast a change of its address."""
+    kind = target_of_group(group).partition(".")[0]
+    return (stage_of_group(group), kind) if kind in FILE_KINDS else None
+
+
+def is_archived_already(record: Record, topic: str, group: str) -> bool:
+    """Whether the archive that reads as `group` has the original of this record, because another reader failed."""
+    original = original_of(record, topic)
+    return original is not None and archive_of(original.group) != archive_of(group)
 
 
 def for_group(record: Record, topic: str, group: str) -> Record | None:
@@ -133,11 +183,14 @@ def for_group(record: Record, topic: str, group: str) -> Record | None:
         if only != group:
             return None
         record = alive(record)
-    return _with_original_time(record) if stage_of_group(group) else record
+    return as_original(record) if stage_of_group(group) else record
 
 
-def _with_original_time(record: Record) -> Record:
+def as_original(record: Record) -> Record:
+    """Restore the timestamp of a redriven record, and remove the headers that make it a copy."""
     if not _TIMESTAMP.fullmatch(original := header_text(record, REDRIVEN_TIME)):
         return record
-    headers = tuple(header for header in record.headers if header[0] != REDRIVEN_TIME)
+    headers = tuple(
+        header for header in record.headers if header[0] not in (REDRIVEN_TIME, REDRIVEN_FROM, REDRIVEN_FOR)
+    )
     return record._replace(headers=headers, timestamp_ms=int(original))
