@@ -27,7 +27,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from headworks.connectors.table import SOURCES
-from headworks.errors import Conflict, Error, Refused, Unavailable
+from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
 from headworks.model.record_schema import record_schema
 from headworks.model.specs import TopicSpec
 from headworks.stage.interface import Position, RefusedWrite
@@ -69,10 +69,12 @@ class Receipts:
         stage NOTE > OFFSET NOTE TOPIC-ID PARTITION OFFSET
 
     The transaction committed if that record is visible. If retention has removed it, its records are sent again.
+    They are also sent again if the stage may not read its target, as on an edge node, and `unverified` counts them.
     """
 
     def __init__(self, client: KafkaClient, group: str) -> None:
         self._client, self._group = client, group
+        self.unverified = 0
 
     def note(self, topic: str, before: Mapping[int, Position], after: Mapping[int, Position], record: Written) -> None:
         """Store a receipt for a transaction that contains `record` and is about to advance the positions."""
@@ -84,15 +86,19 @@ class Receipts:
     def positions(self, topic: str, numbers: Sequence[int], counts: Callable[[Written], bool]) -> dict[int, Position]:
         """Recover these partitions' positions. `counts` checks whether a record is committed in the target."""
         positions = {}
-        for (name, number), committed in self._client.committed(self._group).items():
+        self.unverified = 0
+        for (name, number), committed in self._client.committed(self._group).items() if numbers else ():
             noted = notes.parse(committed)
             if name != topic or number not in numbers or noted.kind not in notes.READING:
                 continue
             positions[number] = Position(noted.offset, noted.note)
             if " " in noted.receipt:
                 offset, note, id, partition, first = noted.receipt.split(" ")
-                if counts(Written(id, int(partition), int(first))):
-                    positions[number] = Position(int(offset), note)
+                try:
+                    if counts(Written(id, int(partition), int(first))):
+                        positions[number] = Position(int(offset), note)
+                except Denied:
+                    self.unverified += max(0, int(offset) - noted.offset)
         return positions
 
 
@@ -125,6 +131,11 @@ class TopicTarget:
         """The connection to the target's cluster."""
         return self._client
 
+    @property
+    def unverified(self) -> int:
+        """The number of records after the positions of `open` that the topic may already have."""
+        return self._way.receipts.unverified if self._way.receipts else 0
+
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
         self._source, self._positions_in = source, source if self._way.is_own else self._topic
         self._check_topic(max(partitions, default=0) + 1)
@@ -142,7 +153,8 @@ class TopicTarget:
         positions = {
             number: Position(item.offset, item.note) for number, item in noted.items() if item.kind in notes.READING
         }
-        if self._way.receipts is not None and (forgotten := [item for item in partitions if item not in positions]):
+        if self._way.receipts is not None:
+            forgotten = [item for item in partitions if item not in positions]
             positions |= self._way.receipts.positions(source, forgotten, self._counts)
         self.written, self._renewed_at = positions, 0.0
         if not self._way.is_alone:

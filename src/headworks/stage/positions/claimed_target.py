@@ -19,6 +19,7 @@ from headworks.stage import memory
 from headworks.stage.interface import Position, Target
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain_state import id_of
+from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.kafka.topics import RENEW_S
 from headworks.stage.positions.choice import (
     Choice,
@@ -255,6 +256,11 @@ class ClaimedTarget:
     def _check_topic(self, writer: Writer, choice: Choice, positions: Mapping[int, Position], source: str) -> None:
         """Report the cases in which a topic source falls back to a position that may be wrong."""
         topic, route, slot = writer.topic, self._route, choice.slot
+        if isinstance(self._target, TopicTarget) and self._target.unverified:
+            route.report(
+                f"the stage may not read {route.target.shown} to check its last delivery, "
+                f"so up to {self._target.unverified:,} records may arrive twice"
+            )
         if topic is None:
             return
         if slot is None:
