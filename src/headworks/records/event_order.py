@@ -1,13 +1,28 @@
-"""Decides whether a record is late for its key. Stages, counters and alert rules share this definition."""
+"""Decides whether a record is late for its key. Stages, counters and alert rules share this definition.
+
+Records are ordered by their timestamps. A source that knows the true order, as an OPC UA subscription does, adds
+`ORDER_HEADER` to a record whose timestamp would misplace it. Stages pass the header on, and a replay keeps it.
+"""
 
 from __future__ import annotations
 
 import time
 
 from headworks.model.device_values import UNSET_BEFORE_MS
+from headworks.streams.log.record_batch import Record
 
+ORDER_HEADER = "hw-order-time"  # in milliseconds since the epoch
 CLOCK_AHEAD_MS_MAX = 60_000
 _DAY_MS = 86_400_000
+_DIGITS_MAX = 18
+
+
+def order_ms(record: Record) -> int:
+    """The time that orders a record among those of its key."""
+    for name, value in record.headers:
+        if name == ORDER_HEADER and value and value.isdigit() and len(value) <= _DIGITS_MAX:
+            return int(value)
+    return record.timestamp_ms
 
 
 def is_late(time_ms: int, newest_ms: int) -> bool:

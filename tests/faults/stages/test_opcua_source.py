@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import time
 from collections import defaultdict
@@ -18,9 +19,14 @@ from asyncua.crypto.permission_rules import User, UserRole
 
 from headworks.connectors.device_lists import pack
 from headworks.errors import Unavailable
+from headworks.model.alert_rules import RuleSpec
 from headworks.model.stages import StageSpec
+from headworks.records.sql.rows import headers_column
 from headworks.stage.devices.opcua import preview
 from headworks.stage.interface import Position
+from headworks.stage.rules.alert_rule import AlertRule
+from headworks.stage.transforms.transform import Sql
+from headworks.streams.log.record_batch import Record
 from support.opcua import NAMESPACE, opcua_server
 from support.ports import free_port
 from support.routes import source_at
@@ -35,10 +41,12 @@ class Reader:
         spec = StageSpec(address, ("out",), fields=tuple(fields.items()), tags=tags)
         self.source = source_at(address, spec=spec, report=self.incidents.append, stage_name="plc")
         self.readings: dict[str, list[dict[str, Any]]] = defaultdict(list)
+        self.records = list[Record]()
 
     def expect(self, name: str, **fields: object) -> dict[str, Any]:
         def is_latest() -> bool:
             for record in self.source.receive(0.05):
+                self.records.append(record)
                 self.readings[record.key.decode()].append(json.loads(record.value) | {"time": record.timestamp_ms})
             return fields.items() <= self.readings[name][-1].items()
 
@@ -114,6 +122,59 @@ def test_source_timestamps_and_status_codes_are_kept(plc: tuple[int, Any], read:
     reader.expect("level", value=5.0, quality="good", status="Good")
     assert not reader.source.warning and "a queue of the server overflowed" in reader.incidents[0]
     assert reader.source.missed.warning == "overflows of a queue in the server: 1"
+
+
+@pytest.mark.parametrize(
+    ("offset_s", "step_s", "report"), [(-600, 1, "min.* behind"), (-600, 0, "min.* behind"), (240, 1, "min.* ahead")]
+)
+def test_a_wrong_clock_suppresses_no_alarm(
+    plc: tuple[int, Any], read: Read, offset_s: int, step_s: int, report: str
+) -> None:
+    def write(value: int, at: datetime) -> None:
+        node.write_value(ua.DataValue(ua.Variant(value), SourceTimestamp=at))
+        assert reader.expect("trip", value=value)["time"] == at.timestamp() * 1000
+
+    name = f"Trip{offset_s}-{step_s}"
+    node, reader = plc[1].add_variable(f"ns=2;s={name}", name, 0), read(plc[0], trip=f"s={name}")
+    reader.expect("trip", value=0)
+    clock = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=offset_s)
+    for number, value in enumerate((1, 0, 1, 0)):
+        write(value, clock + timedelta(seconds=number * step_s))
+    assert re.fullmatch(f"the clock of 'trip' (is [0-9]+ {report}|has stopped.*)", reader.source.warning)
+    write(1, datetime.now(UTC).replace(microsecond=0))
+    assert not reader.source.warning
+    scaled = Sql("select 10 * value as level from records").apply("plc", 0, reader.records).records
+    for batches in ([scaled], [[record] for record in scaled]):
+        rule = AlertRule(RuleSpec("tripped", when="level > 0"), "plc")
+        states = [
+            json.loads(record.value)["state"] for batch in batches for record in rule.apply("plc", 0, batch).records
+        ]
+        assert states == ["firing", "resolved", "firing", "resolved", "firing"]
+    assert {headers_column(record) for record in reader.records} == {None}
+
+
+def test_the_offset_of_the_server_is_reported_until_its_clock_is_set(
+    read: Read, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def set_clock(offset_s: int) -> None:
+        server.get_node("i=2258").write_value(datetime.now(UTC) + timedelta(seconds=offset_s))
+
+    def warning() -> str:
+        reader.source.receive(0.05)
+        return str(reader.source.warning)
+
+    monkeypatch.setattr("headworks.stage.devices.opcua_subscription.CHECK_S", 0.2)
+    with opcua_server(port := free_port(), lambda server: server.disable_clock()) as server:
+        node = server.nodes.objects.add_variable("ns=2;s=Trip", "Trip", 0)
+        set_clock(-9000)
+        reader = read(port, trip="s=Trip")
+        reader.expect("trip", value=0)
+        node.write_value(ua.DataValue(ua.Variant(1), SourceTimestamp=datetime.now(UTC) - timedelta(seconds=9000)))
+        reader.expect("trip", value=1)
+        wait_for(
+            lambda: re.match("the clock of 'opc.tcp://.*' (is 2 h 30 min behind|has stopped)", warning()), "a report"
+        )
+        wait_for(lambda: set_clock(0) or not warning(), "the end of the report, without a change of the variable")
 
 
 def test_changes_wait_for_the_topic_and_losses_are_reported(

@@ -31,6 +31,7 @@ from typing import Any
 
 from headworks.errors import Refused
 from headworks.model.device_values import UNSET_BEFORE_MS
+from headworks.records.event_order import order_ms
 from headworks.model.field_types import FieldTypes
 from headworks.model.record_counts import Outcome
 from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
@@ -140,7 +141,7 @@ class RecordQuery:
         """The query's results for a record. Raises Refused if the record is unreadable or the query fails."""
         state = self.state.names and self._earlier[PREVIOUS].row(previous) + self._earlier[LAST_OUTPUT].row(last_output)
         if self.state.counters:
-            self.counters.begin(record.timestamp_ms)
+            self.counters.begin(order_ms(record))
             state = [*state, *self.state.counter_numbers]
         layout, values, fields = self._reader.read(record, state)
         self._deadline = 0.0

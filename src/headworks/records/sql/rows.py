@@ -24,6 +24,7 @@ from headworks.model.escaping import encode_json
 from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, JSON_NULL, FieldType, FieldTypes, fits
 from headworks.model.wire_format import without_schema_id
 from headworks.records.captured_changes import CHANGE_HEADER, INPUT_HEADER
+from headworks.records.event_order import ORDER_HEADER
 from headworks.records.record_fields import decoding_fault, text_of
 from headworks.records.record_groups import RecordGroup, has_exact_fractions
 from headworks.records.sql.aggregates import Aggregates
@@ -44,7 +45,7 @@ from headworks.records.typed_records import (
 )
 from headworks.streams.log.record_batch import Record
 
-_HIDDEN_HEADERS = (TYPES_HEADER, CHANGE_HEADER, INPUT_HEADER)
+_HIDDEN_HEADERS = (TYPES_HEADER, CHANGE_HEADER, INPUT_HEADER, ORDER_HEADER)
 FIELDS_MAX = 900  # columns of a row; SQLite limits the parameters of a statement
 SHAPES_MAX = 500  # cached combinations of fields
 SIGNATURES_MAX = 5000  # cached combinations of value types, over all shapes
@@ -111,7 +112,7 @@ def original_of(name: str, layout: Layout, fields: Mapping[str, Any], record: Re
 
 
 def headers_column(record: Record) -> str | None:
-    """The headers as a JSON object, without those that describe types and captured changes."""
+    """The headers as a JSON object, without those that describe types, order and captured changes."""
     headers = record.headers and [header for header in record.headers if header[0] not in _HIDDEN_HEADERS]
     return encode_json({name: text_of(value) for name, value in headers}).decode() if headers else None
 

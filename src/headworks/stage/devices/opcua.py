@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from datetime import datetime
 from typing import Any
 
 import msgspec
@@ -15,8 +16,10 @@ from headworks.connectors.device_lists import column_types
 from headworks.foundation.durations import duration
 from headworks.model.field_types import FLOAT64, TEXT, FieldType
 from headworks.native import event_loop
+from headworks.records.event_order import ORDER_HEADER
 from headworks.records.typed_records import types_header
 from headworks.stage.devices.background_source import BackgroundSource, first_few
+from headworks.stage.devices.clock_offsets import OFFSET_MS_MAX, ClockOffsets
 from headworks.stage.devices.device_time import ARRIVAL_TYPES, stamp
 from headworks.stage.devices.named_values import publish_values
 from headworks.stage.devices.opcua_rows import SampledRow, sampled_rows
@@ -42,7 +45,11 @@ class OpcUaSource(BackgroundSource):
         self._spec, self._prefix = route.spec, route.stage_name
         self._sample_s = duration(route.source.options.get("sample", "0s"))
         variables = declared_variables(route.spec)
-        self._subscription = OpcUaSubscription(self.address, variables, self._on_updates)
+        self._subscription = OpcUaSubscription(
+            self.address, variables, self._on_updates, None if self._sample_s else self._on_server_time
+        )
+        self._server_clock, self._server_offset_ms = ClockOffsets(0.0), 0
+        self._source_clocks = ClockOffsets(self._subscription.delay_s)  # a gateway passes on the times of its devices
         self._headers = types_header(_TYPES | ARRIVAL_TYPES | column_types([item.columns for item in variables]))
         if self._sample_s:  # otherwise each record has its unit
             self.units = {item.name: unit for item in variables if (unit := item.columns.get("unit"))} | self.units
@@ -85,6 +92,15 @@ class OpcUaSource(BackgroundSource):
             ]
         )
 
+    def _on_server_time(self, server_time: datetime) -> None:
+        """Once the server's clock has been set, earlier changes say nothing about it, and the next may be far off."""
+        server_ms, now_ms = round(server_time.timestamp() * 1000), time.time_ns() // 1_000_000
+        if abs(now_ms - server_ms) <= OFFSET_MS_MAX < abs(self._server_offset_ms):
+            self._source_clocks.clear()
+            self._clock_problems.clear()
+        self._server_offset_ms = now_ms - server_ms
+        self._server_clock.observe(self.address.shown, server_ms, now_ms)
+
     def _count_missed(self, updates: list[Update]) -> None:
         """A first value that is newer than the previous run shows that the variable has changed in between."""
         if overflows := sum([reading.follows_overflow for _, reading, _ in updates]):
@@ -108,15 +124,19 @@ class OpcUaSource(BackgroundSource):
             "source_time": reading.source_time,
         }
         source_time = reading.source_time if is_change and quality != "bad" else None
-        time_ms, reason = stamp(
-            fields, round(source_time.timestamp() * 1000) if source_time else arrival_ms, arrival_ms
-        )
+        device_ms = round(source_time.timestamp() * 1000) if source_time else arrival_ms
+        time_ms, reason = stamp(fields, device_ms, arrival_ms)
+        if source_time:
+            self._source_clocks.observe(variable.name, device_ms, arrival_ms)
         if reason:
             self._clock_problems[variable.name] = reason
         elif self._clock_problems:
             self._clock_problems.pop(variable.name, None)
         fields |= variable.columns
-        return Record(variable.name.encode(), msgspec.json.encode(fields), self._headers, time_ms)
+        headers = self._headers
+        if (order_ms := variable.order.advance(time_ms, arrival_ms, self._subscription.delay_s)) != time_ms:
+            headers += ((ORDER_HEADER, b"%d" % order_ms),)
+        return Record(variable.name.encode(), msgspec.json.encode(fields), headers, time_ms)
 
     def current_warning(self) -> str:
         subscription, warnings = self._subscription, []
@@ -136,6 +156,8 @@ class OpcUaSource(BackgroundSource):
             warnings.append(
                 f"the source timestamp of {name} is {reason}, so the arrival time is used; set the server's clock"
             )
+        if offset := str(self._server_clock) or str(self._source_clocks):
+            warnings.append(offset)
         return "; ".join(warnings)
 
     async def read_once(self) -> Preview:

@@ -7,7 +7,7 @@ import logging
 import math
 from collections import deque
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -20,7 +20,7 @@ from asyncua.common.node import Node
 from asyncua.crypto import security_policies
 from asyncua.crypto.uacrypto import CertProperties, load_certificate
 from asyncua.ua.object_ids import ObjectIds
-from asyncua.ua.uaerrors import UaError
+from asyncua.ua.uaerrors import UaError, UaStatusCodeError
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
@@ -37,6 +37,7 @@ MESSAGE_BYTES_MAX = 16 << 20
 REQUEST_NODES_MAX = 100  # small servers reject larger requests
 BROWSED_NODES_MAX, CELL_CHARS_MAX = 1000, 60
 BROWSE_REQUESTS_MAX = 4  # in flight
+_NO_TIME_YEAR = 1601
 OVERFLOW_BITS = 0x480  # of a status code: the server has dropped earlier changes
 
 
@@ -154,6 +155,15 @@ async def read(client: Client, nodes: Sequence[Node | None]) -> list[Reading]:
         values += await client.read_attributes(known[start : start + REQUEST_NODES_MAX])
     readings = dict(zip(known, map(decode, values), strict=True))
     return [readings[node] if node else Reading(None, "BadNodeIdUnknown") for node in nodes]
+
+
+async def server_time(client: Client) -> datetime | None:
+    """None if the server does not tell."""
+    with suppress(UaStatusCodeError):
+        value = await client.get_node(ua.NodeId(ua.Int32(ObjectIds.Server_ServerStatus_CurrentTime))).read_value()
+        if isinstance(value, datetime) and value.year > _NO_TIME_YEAR:
+            return value
+    return None
 
 
 async def walk(

@@ -10,6 +10,7 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from datetime import datetime
 from itertools import count
 
 from asyncua import ua
@@ -23,7 +24,7 @@ from headworks.errors import Unavailable
 from headworks.foundation.durations import backoff_s, duration
 from headworks.model.stages import Address
 from headworks.stage.devices.opcua_changes import Change, divert_changes
-from headworks.stage.devices.opcua_session import REQUEST_NODES_MAX, Reading, connected, nodes_of, read
+from headworks.stage.devices.opcua_session import REQUEST_NODES_MAX, Reading, connected, nodes_of, read, server_time
 from headworks.stage.devices.opcua_variables import Variable, subtree_variables
 
 CHECK_S = 5.0
@@ -36,10 +37,19 @@ Update = tuple[Variable, Reading, bool]  # and whether that is a change rather t
 
 
 class OpcUaSubscription:
-    """Calls `on_updates` with batches of readings. `variables` is replaced when a subtree changes."""
+    """Calls `on_updates` with batches of readings, and `on_time` with the server's time at each check.
 
-    def __init__(self, address: Address, variables: list[Variable], on_updates: Callable[[list[Update]], None]) -> None:
-        self._address, self._on_updates = address, on_updates
+    `variables` is replaced when a subtree changes.
+    """
+
+    def __init__(
+        self,
+        address: Address,
+        variables: list[Variable],
+        on_updates: Callable[[list[Update]], None],
+        on_time: Callable[[datetime], None] | None = None,
+    ) -> None:
+        self._address, self._on_updates, self._on_time = address, on_updates, on_time
         self._every_s = duration(address.options.get("every", "1s"))
         if "sample" in address.options and "every" not in address.options:
             self._every_s = min(self._every_s, duration(address.options["sample"]))
@@ -48,6 +58,11 @@ class OpcUaSubscription:
         self._monitored: dict[int, tuple[Variable, Node]] = {}  # by client handle
         self._client_handles = count(1)
         self._check = 0
+
+    @property
+    def delay_s(self) -> float:
+        """The longest time in which a change is sampled and published."""
+        return 2 * self._every_s
 
     async def run(self) -> None:
         """Subscribe, and reconnect until cancelled."""
@@ -82,6 +97,8 @@ class OpcUaSubscription:
                 browse_after_s = BROWSE_S if browse_after_s else BROWSE_S / 20  # a server may still be starting
             await self._subscribe(client, subscription)
             self.problem, self._failures = "", 0
+            if self._on_time is not None and (now := await server_time(client)):
+                self._on_time(now)
             with suppress(TimeoutError):
                 async with asyncio.timeout(max(CHECK_S, 2 * self._every_s)):
                     await lost.wait()

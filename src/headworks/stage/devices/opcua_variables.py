@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 import zlib
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from asyncua.client.client import Client
 
 from headworks.connectors.device_lists import NODE_COLUMNS, TAGS_MAX, Row, further, unpack
 from headworks.connectors.opcua import NAME_CHARS_MAX, ROW_FIELDS_MAX
 from headworks.model.stages import Address, StageSpec
+from headworks.stage.devices.device_time import KeyOrder
 from headworks.stage.devices.opcua_session import Reading, node_id_text, walk
 
 SUBTREE_NODES_MAX = 2 * TAGS_MAX
@@ -29,6 +30,7 @@ class Variable:
     latest: Reading | None = None
     is_initial: bool = True  # the next notification is the current value, however old
     is_compared: bool = False  # with the end of the previous run
+    order: KeyOrder = field(default_factory=KeyOrder)
     stale_checks: int = 0
     verified_in: int = -1  # the last check in which it was read, or before which it had changed
 

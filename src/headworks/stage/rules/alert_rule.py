@@ -4,6 +4,8 @@ Timers use the rule's own clock, which runs only while the rule does and is part
 step of the wall clock makes a device look silent. A key is judged by the time in which *other* keys were heard: if the
 whole topic is silent, that is one alarm.
 
+A late record is skipped, unless `late_runs.py` finds that the clock of its key was set back.
+
 Read next: `rule_delivery.py`, which drives the timers; `system/health/sources/rules.py`, which raises the conditions.
 """
 
@@ -11,9 +13,10 @@ from __future__ import annotations
 
 import heapq
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from fnmatch import fnmatchcase
-from itertools import compress, repeat
+from functools import partial
+from itertools import chain, compress, repeat
 from operator import gt, itemgetter
 
 import msgspec
@@ -24,13 +27,15 @@ from headworks.foundation.durations import span
 from headworks.model.alert_rules import ALARMS_MAX, DETAILED_MAX, FIRING, Alarm, AlarmDetail, Alarms, RuleSpec
 from headworks.model.predicate import parse
 from headworks.model.record_counts import Outcome
-from headworks.records.event_order import is_late
+from headworks.records.event_order import is_late, order_ms
 from headworks.records.record_fields import RecordFields
 from headworks.records.truncation import is_marker
+from headworks.stage.devices.device_time import AHEAD_S_MAX, arrival_ms_of
 from headworks.stage.notices import LASTS_S, Notices
 from headworks.stage.positions.claims import digest
 from headworks.stage.rules.alarm_text import alarm_detail, missing_fields, render_message, with_subject
 from headworks.stage.rules.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
+from headworks.stage.rules.late_runs import GRACE_S, Change, LateRun
 from headworks.stage.rules.verdicts import (
     DECISIVE,
     IGNORED,
@@ -41,9 +46,10 @@ from headworks.stage.rules.verdicts import (
     Evaluator,
     Verdict,
 )
-from headworks.stage.transforms.late_keys import LateKeys
+from headworks.stage.transforms.late_keys import ClocksSetBack, LateKeys
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.transform import Result
+from headworks.streams.client.dead_letters import has_redriven
 from headworks.streams.log.record_batch import Record
 
 LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
@@ -55,6 +61,7 @@ TIMES_SAVE_S_MIN, TIMES_SAVED_PER_S = 10.0, 20  # the more keys, the less often 
 SAMPLE_BYTES_MAX = KEY_CHARS_MAX = 200
 _TOPIC, _KEY = b"topic", SUBJECT_PREFIX  # the entry of the whole topic, and the prefix of the subjects
 _TIMES = b"times"
+_UNTIMED = -1  # instead of the timestamp of a clock that has been set back since; only the timer measures `for`
 
 
 class Subject(msgspec.Struct, array_like=True, gc=False):
@@ -66,6 +73,13 @@ class Subject(msgspec.Struct, array_like=True, gc=False):
     is_firing: bool = False
     fired_at: float = 0.0  # wall clock; 0 once the alarm is no longer listed
     sample: str = ""  # the condition at that time, and the record that met it
+
+
+class KeyState(Subject, array_like=True, gc=False):
+    """Versions up to 0.4.0 read this entry as a `Subject`."""
+
+    late: LateRun | None = None
+    since_arrival_ms: int | None = None  # of the record that has `since_ms`
 
 
 class NewestTimes(Subject, array_like=True, gc=False):
@@ -85,7 +99,7 @@ class Timers(msgspec.Struct, array_like=True):
     keyed_topic: str = ""  # the topic, if the subjects are its keys and the rule has a threshold
 
 
-_decode, _encode = msgspec.msgpack.Decoder(Subject).decode, msgspec.msgpack.Encoder().encode
+_decode, _encode = msgspec.msgpack.Decoder(KeyState).decode, msgspec.msgpack.Encoder().encode
 
 
 class AlertRule:
@@ -96,7 +110,7 @@ class AlertRule:
         self.store = StateStore(f"rule {digest(topic, spec.key, spec.by, spec.where, str(bool(spec.when)))}")
         self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
         self._listed_at, self._notices = dict[bytes, float](), Notices()
-        self._late_keys = LateKeys(self._notices)
+        self._late_keys, self._clocks_set_back = LateKeys(self._notices), ClocksSetBack()
         self._ignored_at: float | None = None  # when the first record did not match `key`
         self._key_warning = self._message_warning = ""
         self._key_matches = dict[bytes, bool]()  # cached results of `_matches_key`, by shortened key
@@ -113,9 +127,8 @@ class AlertRule:
 
     @property
     def warning(self) -> str:
-        return "; ".join(
-            filter(None, (self._sql.warning, self._key_warning, self._message_warning, str(self._notices)))
-        )
+        texts = self._sql.warning, self._key_warning, self._message_warning, self._notices, self._clocks_set_back
+        return "; ".join(filter(None, map(str, texts)))
 
     @property
     def alarm_keys(self) -> set[bytes]:
@@ -230,7 +243,7 @@ class AlertRule:
             return verdicts.indexes(UNEVALUATED, *VERDICTS)
         keys, short_keys, disordered = verdicts.subjects
         notable = {keys[number] for number in verdicts.indexes(UNEVALUATED, *VIOLATING)} | disordered
-        notable.update(self.store.entries, [_KEY + key for key in self._late_keys])
+        notable.update(self.store.entries, [_KEY + key for key in chain(self._late_keys, self._clocks_set_back)])
         notable -= {_TOPIC, _TIMES}
         is_timed = verdicts.mask(*DECISIVE)
         newest_ms = map(self._newest_ms.get, compress(short_keys, is_timed), repeat(0))
@@ -272,19 +285,20 @@ class AlertRule:
     def _apply_evaluated(self, key: bytes, record: Record, verdict: Verdict) -> list[Record] | Outcome:
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else None
         if subject is not None or verdict.violates or not self._spec.when:
-            self._arrived_at[key] = time.time() if self.is_current else min(time.time(), record.timestamp_ms / 1000)
+            self._arrived_at[key] = time.time() if self.is_current else min(time.time(), order_ms(record) / 1000)
         if not self._spec.when:
             return self._record_arrival(key, subject)
         has_verdict = verdict.violates is not None or verdict.recovers is not None
-        if has_verdict and not self._advance_time(key, subject, record.timestamp_ms):
+        if has_verdict and not self._advance_time(key, subject, order_ms(record)):
+            self._hold_late(key, subject or KeyState(self.timers.now), record, verdict)
             return "late"
         if verdict.violates != 1 and subject is None:
             return []
         if has_verdict and (key in self._latest or len(self._latest) < 2 * DETAILED_MAX):
             self._latest[key] = record
-        return self._apply_verdict(key, subject or Subject(self.timers.now), record, verdict)
+        return self._apply_current(key, subject or KeyState(self.timers.now), record, verdict)
 
-    def _advance_time(self, key: bytes, subject: Subject | None, time_ms: int) -> bool:
+    def _advance_time(self, key: bytes, subject: KeyState | None, time_ms: int) -> bool:
         """Make a timestamp the newest of its key. Returns false if it is late."""
         times, short_key = self._newest_ms, shortened(key)
         newest_ms = times.get(short_key, 0)
@@ -293,7 +307,44 @@ class AlertRule:
             return False
         self._late_keys.observe(key[1:], is_late=False)
         times[short_key] = time_ms
+        if subject is not None:
+            subject.late = None
+            if time_ms < subject.since_ms:
+                subject.since_ms = _UNTIMED
+        self._clocks_set_back.observe(key[1:], time_ms)
         return True
+
+    def _hold_late(self, key: bytes, subject: KeyState, record: Record, verdict: Verdict) -> None:
+        """Keep the verdict of a late record, unless it was redriven or had arrived before the newest was stamped."""
+        now, time_ms, arrival_ms = self.timers.now, order_ms(record), arrival_ms_of(record)
+        newest_ms = max(self._newest_ms.get(shortened(key), 0), subject.since_ms)
+        if has_redriven([record]) or (arrival_ms is not None and arrival_ms < newest_ms - AHEAD_S_MAX * 1000):
+            return
+        if subject.late is None or not subject.late.is_continued_by(now, time_ms):
+            subject.late = LateRun(now, time_ms, now, time_ms, [])
+        subject.late.last_at, subject.late.last_ms = now, time_ms
+        if subject.late.is_new(verdict):
+            subject.late.add(Change(now, *verdict, self._sample(key, record) if verdict.violates else ""))
+        subject.seen_at = now
+        self._put(key, subject)
+
+    def _check_late(self, key: bytes, subject: KeyState, run: LateRun, now: float) -> list[Record]:
+        """Follow a clock that was set back. The held verdicts are timed by the rule's clock."""
+        if not run.is_due(now, is_firing=subject.is_firing):
+            self._save_timers(is_urgent=self.timers.now - run.began_at < GRACE_S)  # or a restart would prolong the wait
+            return []
+        transitions = list[Record]()
+        for change in run.changes:
+            held_ms = 0 if subject.since_at is None else round((change.at - subject.since_at) * 1000)
+            transitions += self._apply_verdict(
+                key, subject, change.verdict, held_ms, partial(str, change.sample), at=change.at
+            )
+        self._clocks_set_back.add(key[1:], run.last_ms, self.timers.now - run.last_at)
+        self._late_keys.observe(key[1:], is_late=False)
+        self._newest_ms[shortened(key)], self._times_due_at = run.last_ms, 0.0
+        subject.late, subject.since_ms = None, _UNTIMED
+        self._put(key, subject)
+        return transitions
 
     def _most_recent_times(self) -> dict[bytes, int]:
         if len(self._newest_ms) <= TIMED_KEYS_MAX:
@@ -306,25 +357,37 @@ class AlertRule:
             self.store.put(_TIMES, _encode(NewestTimes(by_key=self._most_recent_times())))
             self._times_due_at = self.timers.now + max(TIMES_SAVE_S_MIN, len(self._newest_ms) / TIMES_SAVED_PER_S)
 
-    def _apply_verdict(self, key: bytes, subject: Subject, record: Record, verdict: Verdict) -> list[Record]:
-        """A null verdict, as for a missing field, changes nothing."""
-        transitions, now = [], self.timers.now
+    def _apply_current(self, key: bytes, subject: KeyState, record: Record, verdict: Verdict) -> list[Record]:
+        now, time_ms = self.timers.now, order_ms(record)
         if now - subject.seen_at > self._slack_s:
             subject.seen_at = now
+        if verdict.violates and subject.since_at is None and not subject.is_firing:
+            subject.since_ms = time_ms
+            subject.since_arrival_ms = arrival_ms_of(record) if self._spec.for_s else None
+        held_ms = 0 if subject.since_ms == _UNTIMED else time_ms - subject.since_ms
+        if not held_ms and subject.since_at is not None and subject.since_arrival_ms:  # the clock may be frozen
+            held_ms = (arrival_ms_of(record) or 0) - subject.since_arrival_ms
+        transitions = self._apply_verdict(key, subject, verdict, held_ms, partial(self._sample, key, record), at=now)
+        self._put(key, subject)
+        return transitions
+
+    def _apply_verdict(
+        self, key: bytes, subject: Subject, verdict: Verdict, held_ms: int, sample: Callable[[], str], *, at: float
+    ) -> list[Record]:
+        """A null verdict, as for a missing field, changes nothing. `held_ms`: since the violation began, if any."""
+        transitions = []
         if subject.is_firing:
             if verdict.recovers == 1 and verdict.violates != 1:
                 transitions.append(self._toggle(key, subject))
         elif verdict.violates is not None:
             if verdict.violates and subject.since_at is None:
-                subject.since_at, subject.since_ms = now, record.timestamp_ms
-                subject.sample = self._sample(key, record)
-            held_ms = record.timestamp_ms - subject.since_ms + verdict.violates  # a value holds until the next one
+                subject.since_at, subject.sample = at, sample()
+            held_ms += verdict.violates  # a value holds until the next one
             if subject.since_at is not None and held_ms > self._spec.for_s * 1000:
                 transitions.append(self._toggle(key, subject))
-                return transitions + self._apply_verdict(key, subject, record, verdict)
+                return transitions + self._apply_verdict(key, subject, verdict, 0, sample, at=at)
             if not verdict.violates:
                 subject.since_at = None
-        self._put(key, subject)
         return transitions
 
     def _sample(self, key: bytes, record: Record) -> str:
@@ -345,7 +408,7 @@ class AlertRule:
             timers.resumed_s = timers.heard_s
             transitions.append(self._toggle(_TOPIC, timers.topic))
         if subject is None or subject.is_firing or timers.heard_s - subject.seen_at > self._slack_s:
-            subject = subject or Subject()
+            subject = subject or KeyState()
             subject.seen_at = timers.heard_s
             transitions += [self._toggle(key, subject)] if subject.is_firing else []
             self._put(key, subject)
@@ -361,6 +424,8 @@ class AlertRule:
             if key == _TIMES:
                 continue
             subject = timers.topic if key == _TOPIC else _decode(stored)
+            if isinstance(subject, KeyState) and subject.late is not None:
+                transitions += self._check_late(key, subject, subject.late, now)
             age_s = (now if spec.when or key == _TOPIC else heard_s) - subject.seen_at - self._slack_s
             if key != _TOPIC and 0 < spec.forget_s <= age_s:
                 transitions += self._forget(key)
@@ -401,7 +466,8 @@ class AlertRule:
     def _put(self, key: bytes, subject: Subject) -> None:
         if key != _TOPIC:
             is_needed = self._spec.silent_s or subject.fired_at or subject.since_at is not None
-            self.store.put(key, _encode(subject) if is_needed else None)
+            has_late = isinstance(subject, KeyState) and subject.late is not None
+            self.store.put(key, _encode(subject) if is_needed or has_late else None)
         elif subject != msgspec.msgpack.decode(self.store.entries[key], type=Timers).topic:
             self._save_timers(is_urgent=True)
 

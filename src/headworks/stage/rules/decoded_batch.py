@@ -9,6 +9,7 @@ from hashlib import blake2b
 from typing import NamedTuple, TypeVar, cast
 
 from headworks.errors import Refused
+from headworks.records.event_order import order_ms
 from headworks.records.record_groups import RecordGroup, grouped
 from headworks.records.truncation import marker_indexes
 from headworks.streams.log.record_batch import Record
@@ -57,8 +58,8 @@ class DecodedBatch(list[Record]):
 
     @property
     def times_ms(self) -> list[int]:
-        """The timestamps."""
-        return self.once("times", lambda: [record.timestamp_ms for record in self])
+        """The times that order the records."""
+        return self.once("times", lambda: list(map(order_ms, self)))
 
     @property
     def has_markers(self) -> bool:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from headworks.errors import Conflict, Refused
 from headworks.model.alert_rules import EVIDENCE_S, Alarms
+from headworks.stage.devices.device_time import arrival_ms_of
 from headworks.stage.interface import Batch, Ends, Position
 from headworks.stage.route import Route
 from headworks.stage.rules.alarm_reports import AlarmReports
@@ -23,13 +24,27 @@ from headworks.stage.transforms.state_store import Checkpoint
 from headworks.stage.transforms.stateful import StatefulDelivery
 from headworks.stage.transforms.transform import Result
 from headworks.streams.client.group_offsets import offsets_at
-from headworks.streams.client.interface import END
+from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
 from headworks.streams.log.record_batch import Record
 
 HISTORY_S = 300.0
+SLOW_OFFSETS_MAX = 1000  # of each partition, which are searched for the recent records of slow clocks
 CHECK_S = 1.0
 TIME_FRACTION = 0.05  # a rule with many keys is checked less often
 STEP_S_MAX = 5.0  # a longer step was a pause of the process, and probably of the senders too
+
+
+def offsets_of_arrival(client: KafkaClient, topic: str, since_ms: int) -> dict[TopicPartition, int]:
+    """The first record of each partition that has arrived since a time, even if its timestamp is older."""
+    offsets = dict(offsets_at(client, topic, since_ms, None))
+    for partition, start in client.offsets(list(offsets), START).items():
+        at = max(start, offsets[partition] - SLOW_OFFSETS_MAX)
+        while at < offsets[partition] and (batches := list(client.fetch({partition: at}))):
+            records = (record for batch in batches for record in batch.records)
+            recent = (record.offset for record in records if (arrival_ms_of(record) or 0) >= since_ms)
+            offsets[partition] = min(offsets[partition], next(recent, offsets[partition]))
+            at = batches[-1].following
+    return offsets
 
 
 class RuleDelivery(StatefulDelivery):
@@ -61,7 +76,7 @@ class RuleDelivery(StatefulDelivery):
     def _skip_history(self) -> Mapping[int, Position]:
         """A new rule begins slightly in the past, so that it misses no record that arrives while it starts."""
         positions, client = self._source.resume({}), self._topic_target.client
-        recent = offsets_at(client, self._source.name, int((time.time() - HISTORY_S) * 1000), None)
+        recent = offsets_of_arrival(client, self._source.name, int((time.time() - HISTORY_S) * 1000))
         if (self._source.name, 0) not in client.committed(self._route.source_group):  # else an operator has chosen
             positions = {n: at._replace(offset=recent[self._source.name, n]) for n, at in positions.items()}
         self._target.write([], positions)

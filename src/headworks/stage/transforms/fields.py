@@ -22,6 +22,7 @@ from msgspec import UNSET
 
 from headworks.connectors.fields import ARRIVAL, FIELDS_MAX, FieldRule, parse_rule
 from headworks.errors import Refused
+from headworks.model.device_readings import KEY_BYTES_MAX
 from headworks.model.field_types import FLOAT64, FieldType
 from headworks.model.stages import FORMAT_FIELD
 from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
@@ -34,6 +35,7 @@ from headworks.records.typed_records import (
     types_header,
 )
 from headworks.stage.databases.column_values import EPOCH
+from headworks.stage.devices.clock_offsets import CLOCKS_MAX, ClockOffsets
 from headworks.stage.devices.device_time import AGE_S_MAX, ARRIVAL_TYPES, stamp
 from headworks.stage.notices import Notices
 from headworks.stage.transforms.field_values import USES_ARRIVAL, Converter, Report
@@ -47,7 +49,10 @@ _encode = msgspec.json.Encoder(decimal_format="number").encode
 
 
 class Interpreter:
-    """Not thread-safe. `fields` has the definitions by name. `missing`: the fields that no record has had so far."""
+    """Not thread-safe. `fields` has the definitions by name. `missing`: the fields that no record has had so far.
+
+    `implausible_keys` has those whose latest time was replaced by the arrival time.
+    """
 
     def __init__(self, fields: Mapping[str, str], zone: tzinfo, report: Report, age_s_max: float = AGE_S_MAX) -> None:
         self._format, self._report = fields.get(FORMAT_FIELD, "json"), report
@@ -58,6 +63,8 @@ class Interpreter:
             self.rules.append(parse_rule("time", ""))
         self._converters = [Converter(rule, zone, report) for rule in self.rules]
         self._age_s_max = next((rule.age_s_max for rule in self.rules if rule.age_s_max), age_s_max)
+        self._expects_old_times = any(rule.age_s_max for rule in self.rules)
+        self.clocks, self.implausible_keys = ClockOffsets(None), set[str]()
         self._wildcards = [converter for converter in self._converters if converter.rule.name.endswith("*")]
         named = [rule for rule in self.rules if not rule.name.endswith("*")]
         self._consumed = {rule.path for rule in named if not rule.metadata}
@@ -96,7 +103,7 @@ class Interpreter:
         if "key" in columns:
             keys = tuple(old if new is None else new.encode() for old, new in zip(keys, columns["key"], strict=True))
         if "time" in columns:
-            times_ms, columns[ARRIVAL] = self._times(columns["time"], raw["time"], inputs, empty)
+            times_ms, columns[ARRIVAL] = self._times(columns["time"], raw["time"], inputs, keys, empty)
         rows = map(self._row, *(columns[name] for name in self._names)) if self._names else [self._row()] * len(inputs)
         new_values: Iterator[bytes] | tuple[bytes, ...]
         new_headers: Iterator[Headers] | tuple[Headers, ...]
@@ -153,7 +160,12 @@ class Interpreter:
         return {index for index in empty if values[index] is not None}
 
     def _times(
-        self, moments: list[Any], raw: list[Any], inputs: Sequence[Record], empty: set[int]
+        self,
+        moments: list[Any],
+        raw: list[Any],
+        inputs: Sequence[Record],
+        keys: Sequence[bytes | None],
+        empty: set[int],
     ) -> tuple[tuple[int, ...], list[Any]]:
         """The timestamps and the arrival times."""
         times_ms, arrivals, fields = [], [], dict[str, Any]()
@@ -164,12 +176,25 @@ class Interpreter:
             arrivals.append(fields[ARRIVAL])
             if index in empty or record.value is None:
                 continue
+            if moment is not None:
+                self._observe_clock(keys[index], device_ms, record.timestamp_ms, is_plausible=not reason)
             if reason and moment is not None:
                 shown = moment.isoformat(timespec="seconds")
                 self._report("clock", f"field `time`: {shown} is {reason}", USES_ARRIVAL)
             elif self._needs_time and (raw[index] is None or raw[index] is UNSET):
                 self._report("time", "field `time`: a record has none", USES_ARRIVAL)
         return tuple(times_ms), arrivals
+
+    def _observe_clock(self, key: bytes | None, device_ms: int, arrival_ms: int, *, is_plausible: bool) -> None:
+        name = (key or b"")[:KEY_BYTES_MAX].decode(errors="replace")
+        if is_plausible:
+            self.implausible_keys.discard(name)
+        elif len(self.implausible_keys) < CLOCKS_MAX:
+            self.implausible_keys.add(name)
+        if self._expects_old_times and device_ms < arrival_ms:
+            self.clocks.forget(name)
+        else:
+            self.clocks.observe(name, device_ms, arrival_ms)
 
     def _with_rest(self, row: Any, payload: Document, headers: Headers) -> tuple[bytes, Headers]:
         """Add the flattened objects or, if no rule selects a reading, the members that no rule has read."""
@@ -211,6 +236,8 @@ class Interpreted:
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         interpreted, origins, failed = self._interpreter.apply(records)
+        if not self._interpreter.implausible_keys:
+            self._notices.end("clock")
         result = self._transform.apply(topic, partition, interpreted)
         return result.traced_back(origins, failed, len(records))
 
@@ -218,7 +245,9 @@ class Interpreted:
     def warning(self) -> str:
         names = ", ".join(f"`{name}`" for name in sorted(self._interpreter.missing - {"time"}))
         missing = names and f"no record so far has a value at the path of {names}"
-        return "; ".join(filter(None, (str(self._notices), missing, self._transform.warning)))
+        return "; ".join(
+            filter(None, (str(self._notices), str(self._interpreter.clocks), missing, self._transform.warning))
+        )
 
 
 def _struct(types: Mapping[str, Any]) -> Callable[..., Any]:

@@ -17,7 +17,7 @@ from headworks.model.device_values import example
 from headworks.model.field_types import FieldTypes
 from headworks.model.record_counts import Outcome
 from headworks.model.stages import StageSpec, StateSpec
-from headworks.records.event_order import is_late
+from headworks.records.event_order import is_late, order_ms
 from headworks.records.sql.counters import Counters
 from headworks.records.sql.record_query import RecordQuery, without_stale_schema_ids
 from headworks.records.sql.state import LAST_OUTPUT, PREVIOUS
@@ -190,7 +190,7 @@ class StatefulSql(Sql):
             if is_marker(record):  # the rows that follow are new to the replica, even if they have not changed
                 self._store.clear()
             state = self._state(partition, record) or KeyState(partition, 0, None, None)
-            if self._skips_late and is_late(record.timestamp_ms, state.time_ms):
+            if self._skips_late and is_late(max(record.timestamp_ms, order_ms(record)), state.time_ms):
                 self._late_keys.observe(record.key or b"", is_late=True)
                 outcomes.setdefault("late", []).append(number)
                 continue

@@ -1,0 +1,46 @@
+"""A device with a slow clock raises its alarm, and a redrive of its records adds no rows to their history."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+from asyncua import ua
+
+from support.cli import site
+from support.opcua import NAMESPACE, opcua_server
+from support.ports import free_port
+from support.waiting import wait_for
+
+PLANT = """
+topics: {{plc: {{}}}}
+stages:
+  plc: {{from: "opc.tcp://127.0.0.1:{port}?namespace={namespace}&every=100ms", fields: {{trip: s=Trip}}, to: plc}}
+  archive: {{from: plc, to: "parquet:archive/"}}
+  picky: {{from: plc, sql: "select iif(value = 1, json('{{'), value) as value from records", to: out}}
+alerts:
+  rules:
+    tripped: {{topic: plc, when: value > 0}}
+"""
+
+
+def test_a_slow_clock_raises_the_alarm_and_a_redrive_adds_no_rows() -> None:
+    def write(value: int, behind: timedelta) -> None:
+        node.write_value(ua.DataValue(ua.Variant(value), SourceTimestamp=datetime.now(UTC) - behind))
+
+    def status() -> str:
+        return " ".join(here.hw("status").out.split())
+
+    with opcua_server(port := free_port()) as server, site() as here:
+        node = server.nodes.objects.add_variable("ns=2;s=Trip", "Trip", 0)
+        here.up(PLANT.format(port=port, namespace=NAMESPACE))
+        wait_for(lambda: here.hw("topic", "tail", "plc", "--raw").out, "the first value")
+        write(1, timedelta(minutes=10))
+        wait_for(lambda: "trip has value > 0" in status(), "the alarm")
+        wait_for(lambda: "the clock of 'trip' is 10 min behind" in status(), "the offset")
+
+        wait_for(lambda: "1 record sent back" in here.hw("topic", "redrive", "plc").err, "the dead letter")
+        rows = here.hw("query", "select value from history.plc order by value", "--csv").good().out
+        assert [float(cell) for cell in rows.split()[1:]] == [0, 1]
+
+        write(0, timedelta())
+        wait_for(lambda: "the clock of" not in status(), "the end of the warning")
