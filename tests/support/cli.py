@@ -63,6 +63,7 @@ class Site:
     def __init__(self, root: Path) -> None:
         self.root, self.home, self.folder = root, root / "home", root / "site"
         self.starts = os.environ.get("PROGRAM_STARTS") == "all"  # each call starts the real program, which is slow
+        self.program: tuple[str, ...] = (HW,)  # what those calls start
         self.folder.mkdir()
 
     def environment(self, **more: str) -> dict[str, str]:
@@ -94,7 +95,7 @@ class Site:
         is_usual = not (before or self.starts) and not any(name.startswith(warm_hw.AT_START) for name in env or {})
         done = warm_hw.call(words, variables, folder, timeout_s) if is_usual else None
         done = done or subprocess.run(
-            [*before, HW, *words],
+            [*before, *self.program, *words],
             env=variables,
             cwd=folder,
             stdin=subprocess.DEVNULL,

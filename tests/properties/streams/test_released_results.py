@@ -16,15 +16,11 @@ from typing import Any
 import pytest
 
 from support import platform_versions
-from support.differential import driver
-from support.differential.changes import CORRECTIONS, RELEASED_BREAKS, Difference, is_listed, is_same
+from support.differential import NEXT, RELEASES, VERSIONS, driver
+from support.differential.changes import CORRECTIONS, PLANT_CORRECTIONS, RELEASED_BREAKS, Difference, is_listed, is_same
 from support.differential.stages import STAGES, Pair, Stage
 from support.platform_versions import ROOT
 from support.sizes import FIRST_SEED, RELEASED_RESULT_INPUTS
-
-RELEASES = {"0.1.0": "4fed950a", "0.2.0": "bd649225", "0.3.0": "d0bffccb", "0.4.0": "c3be34bd"}
-NEXT = "0.5.0"
-VERSIONS = [*RELEASES, NEXT]
 
 
 def run_version(version: str, source: Path, inputs: list[list[list[Pair]]], directory: Path) -> dict[int, list[Any]]:
@@ -94,5 +90,5 @@ def test_a_changed_result_is_a_correction_only_if_it_is_right() -> None:
 
 
 def test_the_manual_lists_every_permitted_change() -> None:
-    for version, area in CORRECTIONS | RELEASED_BREAKS:
+    for version, area in [*CORRECTIONS, *RELEASED_BREAKS, *PLANT_CORRECTIONS]:
         assert f"\n| {area} |" in (ROOT / f"docs/upgrading/{version}.md").read_text()

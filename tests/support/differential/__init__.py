@@ -1,8 +1,15 @@
-"""Sends the same records through the same stages in each released version and in the working tree.
+"""Sends the same input through each released version and through the working tree, and compares the results.
 
-    stages.py    the stages, their generated inputs, and reference implementations
-    driver.py    runs them with the code of one version
-    changes.py   the permitted differences
+    stages.py          single stages, their generated inputs, and reference implementations
+    driver.py          runs them with the code of one version
+    plant.py           whole platforms, from devices to notifications
+    plant_results.py   what a user sees of them
+    changes.py         the permitted differences
 
-The test is `tests/properties/streams/test_released_results.py`. After a release, add its commit to `RELEASES` there.
+The tests are `test_released_results.py` and `test_released_plant.py`.
+After a release, add its commit to `RELEASES`.
 """
+
+RELEASES = {"0.1.0": "4fed950a", "0.2.0": "bd649225", "0.3.0": "d0bffccb", "0.4.0": "c3be34bd"}
+NEXT = "0.5.0"
+VERSIONS = [*RELEASES, NEXT]

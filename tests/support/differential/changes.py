@@ -75,6 +75,28 @@ def _keeps_type_of_value(difference: Difference) -> bool:
     return "to" in difference.stage.settings and with_doubles(difference.old) == with_doubles(difference.new)
 
 
+class PlantDifference(NamedTuple):
+    """One result of the plant in two versions, with all results of the later one. See `plant_results.py`."""
+
+    name: str
+    old: list[Any]
+    new: list[Any]
+    results: dict[str, list[Any]]
+
+
+def _orders_by_arrival(difference: PlantDifference) -> bool:
+    """The changes of a PLC with a wrong clock gain a header, and raise the same alarms as those of the exact one."""
+    name, old, new, results = difference
+    subject, _, clock = name.rpartition(" ")
+    if clock not in ("slow", "frozen"):
+        return False
+    if subject == "records plc":
+        changes = [record | {"$headers": record["$headers"] | {"hw-order-time": "arrival_time"}} for record in old[1:]]
+        return is_same(new, old[:1] + changes)
+    expected = json.dumps(results[f"{subject} exact"]).replace("exact", clock)
+    return not old and is_same(new, json.loads(expected))
+
+
 Changes = dict[tuple[str, str], Callable[[Difference], bool]]  # by the version that made it, and the manual's area
 CORRECTIONS: Changes = {
     ("0.4.0", "comparisons"): _corrects_comparison,
@@ -88,9 +110,17 @@ RELEASED_BREAKS: Changes = {
     ("0.2.0", "stage SQL"): _yields_boolean,
     ("0.2.0", "column types"): _keeps_type_of_value,
 }
+PLANT_CORRECTIONS: dict[tuple[str, str], Callable[[PlantDifference], bool]] = {
+    ("0.5.0", "device clocks"): _orders_by_arrival,
+}
 
 
 def is_listed(version: str, difference: Difference) -> bool:
     """Whether a listed change of this version explains a difference."""
     changes = CORRECTIONS | RELEASED_BREAKS
     return any(explains(difference) for (made_in, _), explains in changes.items() if made_in == version)
+
+
+def is_listed_for_plant(version: str, difference: PlantDifference) -> bool:
+    """Whether a listed correction of this version explains a difference."""
+    return any(explains(difference) for (made_in, _), explains in PLANT_CORRECTIONS.items() if made_in == version)

@@ -1,0 +1,113 @@
+"""From devices to notifications, a version-1 file gives the results of the releases, except for listed corrections.
+
+See `tests/support/differential/`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from support.cli import site
+from support.differential import NEXT, RELEASES
+from support.differential.changes import PlantDifference, is_listed_for_plant, is_same
+from support.differential.plant import run_shift, running_devices
+from support.differential.plant_results import Platform, Results, results_of
+from support.ports import free_port
+from support.receivers import http_server
+from support.released_site import released_site
+
+LATEST = list(RELEASES)[-1]
+FIRST_WITH_RULES = "0.3.0"
+
+
+def run_plant(releases: list[str], directory: Path) -> dict[str, Results]:
+    """The results of these releases and of the working tree, oldest first."""
+    with ExitStack() as stack:
+        devices = stack.enter_context(running_devices(directory))
+        sites = {version: released_site(version, RELEASES[version], directory / version) for version in releases}
+        platforms = []
+        for version, context in (sites | {NEXT: site()}).items():
+            receiver = stack.enter_context(http_server())
+            here = stack.enter_context(context)
+            here.starts = True  # for so few commands, that is cheaper than a process that forks
+            platforms.append(Platform(version, here, free_port(), receiver))
+        run_shift(devices, platforms)
+        return {platform.version: results_of(platform) for platform in platforms}
+
+
+def is_kept(old: list[Any], new: list[Any], name: str) -> bool:
+    """Notifications may gain fields."""
+    if name.startswith("notifications ") and len(old) == len(new):
+        new = [{field: item[field] for field in before if field in item} for before, item in zip(old, new, strict=True)]
+    return is_same(old, new)
+
+
+def unlisted_differences(history: dict[str, Results]) -> Iterator[PlantDifference]:
+    """A release's result is explained if it is a later version's, or if a later version has listed the change."""
+    versions = list(history)
+    for index, version in enumerate(versions[:-1]):
+        for name in sorted({name for results in history.values() for name in results}):
+            old = history[version].get(name, [])
+            differences = {
+                later: PlantDifference(name, old, history[later].get(name, []), history[later])
+                for later in versions[index + 1 :]
+            }
+            if not any(
+                is_kept(old, difference.new, name) or is_listed_for_plant(later, difference)
+                for later, difference in differences.items()
+            ):
+                yield differences[versions[-1]]
+
+
+def described(history: dict[str, Results]) -> list[str]:
+    return [f"{name}: {old}, now {new}" for name, old, new, _ in unlisted_differences(history)]
+
+
+def test_every_difference_from_the_latest_release_is_listed(tmp_path: Path) -> None:
+    history = run_plant([LATEST], tmp_path)
+    assert described(history) == []
+
+    results = history[NEXT]
+    for clock in ("exact", "slow", "frozen"):
+        assert [item["kind"] for item in results[f"notifications tripped {clock}"]] == ["AlertRaised", "AlertSolved"]
+
+    # The plant must reach the defaults that version 2 changes: `/` drops the remainder, and dates are those of UTC.
+    assert [record["percent"] for record in results["records yields press"]] == [7, 12, None]
+    assert "alarms scrap press" not in results
+    assert [row["day"] for row in results["query by date"]] == ["2025-02-28", "2025-03-01", "2025-03-02"]
+    assert [line.split(",")[2] for line in results["query export of a day"]] == ["scrap", "9", "40", "0"]
+
+
+@pytest.mark.slow
+def test_every_difference_from_an_earlier_release_is_listed(tmp_path: Path) -> None:
+    releases = list(RELEASES)
+    history = run_plant(releases[releases.index(FIRST_WITH_RULES) :], tmp_path)
+    assert described(history) == []
+
+    # The comparison finds the alarms that 0.4.0 suppressed, and nothing else in that release.
+    suppressed = unlisted_differences({version: history[version] for version in ("0.3.0", "0.4.0")})
+    assert [(difference.name, difference.new) for difference in suppressed] == [
+        (f"{kind} tripped {clock}", []) for kind in ("alarms", "notifications") for clock in ("frozen", "slow")
+    ]
+
+
+def test_a_changed_alarm_is_a_correction_only_if_it_is_right() -> None:
+    episode = ["firing", "resolved"]
+
+    def alarms(**states: list[str]) -> Results:
+        states = {"exact": episode, **states}
+        return {
+            f"alarms tripped {clock}": [{"subject": clock, "state": state} for state in states[clock]]
+            for clock in states
+        }
+
+    assert not described({"0.4.0": alarms(), "0.5.0": alarms(slow=episode)})
+    assert described({"0.4.0": alarms(slow=episode), "0.5.0": alarms()})
+    assert described({"0.4.0": alarms(), "0.5.0": alarms(slow=["firing"])})
+    assert described({"0.4.0": alarms(), "0.5.0": alarms(exact=["firing"])})
+    assert described({"0.3.0": alarms(), "0.4.0": alarms(slow=episode)})
