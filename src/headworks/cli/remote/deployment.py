@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from headworks.cli.context import CliContext
 from headworks.cli.remote import origins
@@ -40,9 +40,10 @@ def received_app(cli: CliContext, caller: RemoteCaller, values: dict[str, Any]) 
         raise refusal
     versions = {name: version_of(tree / name) for name in upload["manifest"] if name.isprintable()}
     digest = digest_of(upload["manifest"])
+    sent = _Upload(app, upload["checkout"], digest, versions, values["again"])
     if values.get("only_plan"):
         try:
-            _check_upload(cli, caller, app, releases_of(client, app), upload, versions, again=values["again"])
+            _check_upload(cli, caller, sent, releases_of(client, app))
         except Conflict as conflict:
             values["obstacle"] = conflict
         yield
@@ -52,7 +53,7 @@ def received_app(cli: CliContext, caller: RemoteCaller, values: dict[str, Any]) 
     with origins.changing(client.home, app, app):
         before = releases_of(client, app)
         current = _current(before)
-        last, replaced = _check_upload(cli, caller, app, before, upload, versions, again=values["again"])
+        last, replaced = _check_upload(cli, caller, sent, before)
         if not cli.overwrite:
             values["newest"] = before[-1]["number"] if before else 0
         is_refused = False
@@ -77,28 +78,31 @@ def _current(releases: list[ReleaseShape]) -> ReleaseShape | None:
     return next((entry for entry in reversed(releases) if entry["state"] in ("current", "upgrading")), None)
 
 
+class _Upload(NamedTuple):
+    """The source that was sent for an app. `again` permits a release that was rolled back."""
+
+    app: str
+    checkout: str
+    digest: str
+    versions: dict[str, str]
+    again: bool
+
+
 def _check_upload(
-    cli: CliContext,
-    caller: RemoteCaller,
-    app: str,
-    releases: list[ReleaseShape],
-    upload: dict[str, Any],
-    versions: dict[str, str],
-    *,
-    again: bool,
+    cli: CliContext, caller: RemoteCaller, sent: _Upload, releases: list[ReleaseShape]
 ) -> tuple[UploadOrigin, dict[str, str]]:
     """Return the origin of the current release, and its versions of the files that the upload replaces.
 
     Raises Conflict if the upload would undo a release or a rollback.
     """
-    digest, current = digest_of(upload["manifest"]), _current(releases)
-    last = UploadOrigin() if current is None else _origin_of(cli.home, app, current, versions, digest)
+    current, versions = _current(releases), sent.versions
+    last = UploadOrigin() if current is None else _origin_of(cli.home, sent.app, current, versions, sent.digest)
     names = {*versions, *last.files}
     replaced = {name: last.files.get(name, "") for name in names if last.files.get(name) != versions.get(name)}
     if not cli.overwrite:
-        if replaced and not again:
-            _check_rollbacks(cli, app, releases, versions, digest)
-        origins.check_up_to_date(caller, app, upload["checkout"], last, replaced)
+        if replaced and not sent.again:
+            _check_rollbacks(cli, sent.app, releases, versions, sent.digest)
+        origins.check_up_to_date(caller, sent.app, sent.checkout, last, replaced)
     return last, replaced
 
 
