@@ -1,7 +1,8 @@
 """The recorded cost of each test file, the gate's budget, and the shards that follow from the costs.
 
 tests/costs.tsv has the CPU seconds of a file's tests in the gate, and the CPU and elapsed seconds of the whole file in
-its shard. `./test --record` updates it. Run as a script, this module prints the shard numbers as JSON.
+its shard. `~` marks an estimate, which `./test --record` replaces with a measurement.
+Run as a script, this module prints the shard numbers as JSON.
 
 Read next: `cost_report.py`.
 """
@@ -11,7 +12,7 @@ from __future__ import annotations
 import csv
 import json
 import statistics
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -37,6 +38,19 @@ class Recorded:
     gate_cpu_s: float | None = None
     shard_cpu_s: float | None = None
     shard_wall_s: float | None = None
+    is_estimate: bool = False  # of the costs in the shard
+
+    @classmethod
+    def parse(cls, cells: Sequence[str]) -> Recorded:
+        """Read the cells that follow the file name."""
+        gate_cpu_s, shard_cpu_s, shard_wall_s = (None if cell == "-" else float(cell.lstrip("~")) for cell in cells)
+        return cls(gate_cpu_s, shard_cpu_s, shard_wall_s, is_estimate=cells[1].startswith("~"))
+
+    def cells(self) -> list[str]:
+        """Return the cells that follow the file name."""
+        mark = "~" if self.is_estimate else ""
+        values = (("", self.gate_cpu_s), (mark, self.shard_cpu_s), (mark, self.shard_wall_s))
+        return ["-" if seconds is None else f"{prefix}{seconds:.1f}" for prefix, seconds in values]
 
     @property
     def shard_load_s(self) -> float:
@@ -50,9 +64,7 @@ class Budget:
     def __init__(self, suite: Suite) -> None:
         self._suite = suite
         _, *rows = csv.reader(suite.source(TABLE).splitlines(), delimiter="\t")
-        self._rows = {
-            file: Recorded(*(None if cell == "-" else float(cell) for cell in cells)) for file, *cells in rows
-        }
+        self._rows = {file: Recorded.parse(cells) for file, *cells in rows}
 
     def of(self, file: str) -> Recorded:
         """Return the costs of a file."""
@@ -121,12 +133,15 @@ class Budget:
             else:
                 row.shard_cpu_s = cost.cpu_s
                 row.shard_wall_s = cost.wall_s
+                row.is_estimate = False
         lines = ["file\tgate_cpu_s\tshard_cpu_s\tshard_wall_s"]
         for file in sorted(self._rows.keys() - set(self._obsolete())):
             row = self._rows[file]
-            in_shard = (row.shard_cpu_s, row.shard_wall_s) if file in outside_gate else (None, None)
-            cells = (row.gate_cpu_s if file in gate else None, *in_shard)
-            lines.append("\t".join([file, *("-" if cell is None else f"{cell:.1f}" for cell in cells)]))
+            if file not in gate:
+                row.gate_cpu_s = None
+            if file not in outside_gate:
+                row = Recorded(row.gate_cpu_s)
+            lines.append("\t".join([file, *row.cells()]))
         (self._suite.root / TABLE).write_text("\n".join(lines) + "\n", encoding="utf-8")
 
     def _obsolete(self) -> list[str]:

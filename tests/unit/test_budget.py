@@ -96,8 +96,8 @@ def test_grown_files_overrun_the_budget_but_a_slow_machine_does_not(suite: Suite
 
 
 def test_recording_keeps_the_costs_of_other_runs(suite: Suite) -> None:
-    budget = budget_of(suite, {"tests/unit/test_gone.py": "1 - -", JOURNEY: "1 2 3", OTHER: "4 5 6"})
+    budget = budget_of(suite, {"tests/unit/test_gone.py": "1 - -", JOURNEY: "1 ~2 ~3", OTHER: "4 ~5 ~6"})
     budget.record(measured({JOURNEY: 7}), is_reduced=True)
     budget.record(measured({UNIT: 8, OTHER: 9}), is_reduced=False)
     _, *rows = map(str.split, suite.source("tests/costs.tsv").splitlines())
-    assert rows == [[JOURNEY, "7.0", "2.0", "3.0"], [OTHER, "-", "9.0", "18.0"], [UNIT, "8.0", "-", "-"]]
+    assert rows == [[JOURNEY, "7.0", "~2.0", "~3.0"], [OTHER, "-", "9.0", "18.0"], [UNIT, "8.0", "-", "-"]]

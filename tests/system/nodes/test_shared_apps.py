@@ -132,7 +132,6 @@ def test_the_instances_of_a_dead_node_fail_over_until_it_recovers(nodes: list[Si
     assert running(nodes[0])["db"] == before["db"]
 
 
-@pytest.mark.slow
 def test_the_next_release_waits_until_all_nodes_can_get_it(nodes: list[Site]) -> None:
     """The source is on a node that is temporarily unreachable from the other."""
     identity = load(nodes[1].home)
@@ -196,7 +195,6 @@ def test_a_stop_moves_with_its_instance_and_with_no_other(nodes: list[Site]) -> 
     wait_for(lambda: [running(machine).keys() for machine in nodes] == [{"api.1", "db"}, {"api.2"}])
 
 
-@pytest.mark.slow
 def test_a_service_that_was_started_by_hand_is_replaced_when_its_node_dies() -> None:
     with machines("first", "edge") as (first, edge):
         (first.root / "shop").mkdir()
@@ -255,7 +253,6 @@ def test_a_node_ignores_an_assignment_with_unknown_fields(nodes: list[Site]) -> 
     wait_for(lambda: expected_message not in nodes[0].hw("node", "ls").err)
 
 
-@pytest.mark.slow
 def test_a_restored_store_removes_nothing_from_the_nodes(nodes: list[Site]) -> None:
     first, edge = nodes
     old, file = release(first), first.root / "yesterday.tgz"

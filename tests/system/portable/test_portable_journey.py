@@ -9,6 +9,8 @@ import pytest
 from support.portable_journey import STEPS, Journey, started_journey
 from support.portable_site import portable_site
 
+pytestmark = pytest.mark.ordered
+
 
 @pytest.fixture(scope="module")
 def journey() -> Iterator[Journey]:

@@ -206,25 +206,27 @@ def test_requests_to_one_session_never_overlap(here: Site) -> None:
 
 
 @pytest.mark.slow
-def test_a_request_cycle_is_broken(here: Site) -> None:
-    lines = ["on hello done: run hello", "run hello"]
-    terminal = Terminal(here, "session", *[word for line in lines for word in ("-c", line)], "--for", "300s")
-    try:
-        terminal.until("the request chain reached its limit of 16")
-    finally:
-        end_tree(terminal.pid)
-        terminal.hang_up()
-    runs = here.hw("events", "hello", "--kind", "RunStarted", "--json").json["events"]
-    assert len(runs) == 8, "every other of 16 requests; the others are lines of the session"
-    (event,) = here.hw("events", "--kind", "RequestCut", "--json").json["events"]
-    (last,) = here.hw("requests", event["about"], "--json").json["requests"]
-    family = here.hw("requests", event["about"], "--tree", "--json").json["requests"]
-    assert (last["ttl"], last["status"], len(last["ancestors"])) == (-1, "failed", 16)
-    assert {member["id"] for member in family} == {last["id"], *last["ancestors"]}
-    by_id = {member["id"]: member for member in family}
-    for member in family:
-        above = by_id.get(member["parent"])
-        assert above is None or member["ancestors"][:2] == [above["id"], *above["ancestors"]][:2]
+def test_a_request_cycle_is_broken() -> None:
+    with site() as here:
+        here.up(UNITS)
+        lines = ["on hello done: run hello", "run hello"]
+        terminal = Terminal(here, "session", *[word for line in lines for word in ("-c", line)], "--for", "300s")
+        try:
+            terminal.until("the request chain reached its limit of 16")
+        finally:
+            end_tree(terminal.pid)
+            terminal.hang_up()
+        runs = here.hw("events", "hello", "--kind", "RunStarted", "--json").json["events"]
+        assert len(runs) == 8, "every other of 16 requests; the others are lines of the session"
+        (event,) = here.hw("events", "--kind", "RequestCut", "--json").json["events"]
+        (last,) = here.hw("requests", event["about"], "--json").json["requests"]
+        family = here.hw("requests", event["about"], "--tree", "--json").json["requests"]
+        assert (last["ttl"], last["status"], len(last["ancestors"])) == (-1, "failed", 16)
+        assert {member["id"] for member in family} == {last["id"], *last["ancestors"]}
+        by_id = {member["id"]: member for member in family}
+        for member in family:
+            above = by_id.get(member["parent"])
+            assert above is None or member["ancestors"][:2] == [above["id"], *above["ancestors"]][:2]
 
 
 @pytest.mark.slow

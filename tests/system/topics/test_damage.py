@@ -11,6 +11,8 @@ from headworks.client import Client
 from support.cli import SLEEPER, Site, site, troubles
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 LINES = "".join(f"line {number} {'.' * 80}\n" for number in range(2000))
 
 
