@@ -36,11 +36,11 @@ def test_a_slow_clock_raises_the_alarm_and_a_redrive_adds_no_rows() -> None:
         wait_for(lambda: here.hw("topic", "tail", "plc", "--raw").out, "the first value")
         write(1, timedelta(minutes=10))
         wait_for(lambda: "trip has value > 0" in status(), "the alarm")
-        wait_for(lambda: "the clock of 'trip' is 10 min behind" in status(), "the offset")
+        wait_for(lambda: "plc warns: the clock of 'trip' is 10 min behind" in status(), "the offset")
 
         wait_for(lambda: "1 record sent back" in here.hw("topic", "redrive", "plc").err, "the dead letter")
         rows = here.hw("query", "select value from history.plc order by value", "--csv").good().out
         assert [float(cell) for cell in rows.split()[1:]] == [0, 1]
 
         write(0, timedelta())
-        wait_for(lambda: "the clock of" not in status(), "the end of the warning")
+        wait_for(lambda: "plc warns" not in status(), "the end of the warning")

@@ -35,7 +35,7 @@ from headworks.stage.notices import LASTS_S, Notices
 from headworks.stage.positions.claims import digest
 from headworks.stage.rules.alarm_text import alarm_detail, missing_fields, render_message, with_subject
 from headworks.stage.rules.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
-from headworks.stage.rules.late_runs import GRACE_S, Change, LateRun
+from headworks.stage.rules.late_runs import GRACE_S, HeldVerdict, LateRun
 from headworks.stage.rules.verdicts import (
     DECISIVE,
     IGNORED,
@@ -75,7 +75,7 @@ class Subject(msgspec.Struct, array_like=True, gc=False):
     sample: str = ""  # the condition at that time, and the record that met it
 
 
-class KeyState(Subject, array_like=True, gc=False):
+class KeySubject(Subject, array_like=True, gc=False):
     """Versions up to 0.4.0 read this entry as a `Subject`."""
 
     late: LateRun | None = None
@@ -99,7 +99,7 @@ class Timers(msgspec.Struct, array_like=True):
     keyed_topic: str = ""  # the topic, if the subjects are its keys and the rule has a threshold
 
 
-_decode, _encode = msgspec.msgpack.Decoder(KeyState).decode, msgspec.msgpack.Encoder().encode
+_decode, _encode = msgspec.msgpack.Decoder(KeySubject).decode, msgspec.msgpack.Encoder().encode
 
 
 class AlertRule:
@@ -290,15 +290,15 @@ class AlertRule:
             return self._record_arrival(key, subject)
         has_verdict = verdict.violates is not None or verdict.recovers is not None
         if has_verdict and not self._advance_time(key, subject, order_ms(record)):
-            self._hold_late(key, subject or KeyState(self.timers.now), record, verdict)
+            self._hold_late(key, subject or KeySubject(self.timers.now), record, verdict)
             return "late"
         if verdict.violates != 1 and subject is None:
             return []
         if has_verdict and (key in self._latest or len(self._latest) < 2 * DETAILED_MAX):
             self._latest[key] = record
-        return self._apply_current(key, subject or KeyState(self.timers.now), record, verdict)
+        return self._apply_current(key, subject or KeySubject(self.timers.now), record, verdict)
 
-    def _advance_time(self, key: bytes, subject: KeyState | None, time_ms: int) -> bool:
+    def _advance_time(self, key: bytes, subject: KeySubject | None, time_ms: int) -> bool:
         """Make a timestamp the newest of its key. Returns false if it is late."""
         times, short_key = self._newest_ms, shortened(key)
         newest_ms = times.get(short_key, 0)
@@ -314,7 +314,7 @@ class AlertRule:
         self._clocks_set_back.observe(key[1:], time_ms)
         return True
 
-    def _hold_late(self, key: bytes, subject: KeyState, record: Record, verdict: Verdict) -> None:
+    def _hold_late(self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict) -> None:
         """Keep the verdict of a late record, unless it was redriven or had arrived before the newest was stamped."""
         now, time_ms, arrival_ms = self.timers.now, order_ms(record), arrival_ms_of(record)
         newest_ms = max(self._newest_ms.get(shortened(key), 0), subject.since_ms)
@@ -324,11 +324,11 @@ class AlertRule:
             subject.late = LateRun(now, time_ms, now, time_ms, [])
         subject.late.last_at, subject.late.last_ms = now, time_ms
         if subject.late.is_new(verdict):
-            subject.late.add(Change(now, *verdict, self._sample(key, record) if verdict.violates else ""))
+            subject.late.add(HeldVerdict(now, *verdict, self._sample(key, record) if verdict.violates else ""))
         subject.seen_at = now
         self._put(key, subject)
 
-    def _check_late(self, key: bytes, subject: KeyState, run: LateRun, now: float) -> list[Record]:
+    def _check_late(self, key: bytes, subject: KeySubject, run: LateRun, now: float) -> list[Record]:
         """Follow a clock that was set back. The held verdicts are timed by the rule's clock."""
         if not run.is_due(now, is_firing=subject.is_firing):
             self._save_timers(is_urgent=self.timers.now - run.began_at < GRACE_S)  # or a restart would prolong the wait
@@ -357,7 +357,7 @@ class AlertRule:
             self.store.put(_TIMES, _encode(NewestTimes(by_key=self._most_recent_times())))
             self._times_due_at = self.timers.now + max(TIMES_SAVE_S_MIN, len(self._newest_ms) / TIMES_SAVED_PER_S)
 
-    def _apply_current(self, key: bytes, subject: KeyState, record: Record, verdict: Verdict) -> list[Record]:
+    def _apply_current(self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict) -> list[Record]:
         now, time_ms = self.timers.now, order_ms(record)
         if now - subject.seen_at > self._slack_s:
             subject.seen_at = now
@@ -408,7 +408,7 @@ class AlertRule:
             timers.resumed_s = timers.heard_s
             transitions.append(self._toggle(_TOPIC, timers.topic))
         if subject is None or subject.is_firing or timers.heard_s - subject.seen_at > self._slack_s:
-            subject = subject or KeyState()
+            subject = subject or KeySubject()
             subject.seen_at = timers.heard_s
             transitions += [self._toggle(key, subject)] if subject.is_firing else []
             self._put(key, subject)
@@ -424,7 +424,7 @@ class AlertRule:
             if key == _TIMES:
                 continue
             subject = timers.topic if key == _TOPIC else _decode(stored)
-            if isinstance(subject, KeyState) and subject.late is not None:
+            if isinstance(subject, KeySubject) and subject.late is not None:
                 transitions += self._check_late(key, subject, subject.late, now)
             age_s = (now if spec.when or key == _TOPIC else heard_s) - subject.seen_at - self._slack_s
             if key != _TOPIC and 0 < spec.forget_s <= age_s:
@@ -466,7 +466,7 @@ class AlertRule:
     def _put(self, key: bytes, subject: Subject) -> None:
         if key != _TOPIC:
             is_needed = self._spec.silent_s or subject.fired_at or subject.since_at is not None
-            has_late = isinstance(subject, KeyState) and subject.late is not None
+            has_late = isinstance(subject, KeySubject) and subject.late is not None
             self.store.put(key, _encode(subject) if is_needed or has_late else None)
         elif subject != msgspec.msgpack.decode(self.store.entries[key], type=Timers).topic:
             self._save_timers(is_urgent=True)

@@ -17,7 +17,7 @@ JITTER_S = 10.0  # by which timestamps may outrun the rule's clock
 CHANGES_MAX = 8
 
 
-class Change(msgspec.Struct, array_like=True, gc=False):
+class HeldVerdict(msgspec.Struct, array_like=True, gc=False):
     """A late record whose verdict differs from that of its predecessor."""
 
     at: float
@@ -38,7 +38,7 @@ class LateRun(msgspec.Struct, array_like=True, gc=False):
     first_ms: int
     last_at: float
     last_ms: int
-    changes: list[Change]
+    changes: list[HeldVerdict]
 
     def is_continued_by(self, now: float, time_ms: int) -> bool:
         """Whether the clock that has stamped the first record could have reached this time."""
@@ -48,7 +48,7 @@ class LateRun(msgspec.Struct, array_like=True, gc=False):
         """Whether the verdict is a change."""
         return not self.changes or self.changes[-1].verdict != verdict
 
-    def add(self, change: Change) -> None:
+    def add(self, change: HeldVerdict) -> None:
         """At the limit, the oldest changes stay, and the newest replaces its predecessor."""
         self.changes[CHANGES_MAX - 1 :] = []
         self.changes.append(change)
