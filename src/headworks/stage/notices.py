@@ -27,10 +27,6 @@ class Notices:
             logging.getLogger("headworks").warning("%s", text)
         self._entries[subject] = first, now + LASTS_S
 
-    def end(self, subject: str) -> None:
-        """Withdraw the warning about a subject."""
-        self._entries.pop(subject, None)
-
     def __str__(self) -> str:
         texts = [text for text, until in list(self._entries.values()) if until > time.monotonic()]
         return "; ".join(texts[:SHOWN_MAX] + [f"and {len(texts) - SHOWN_MAX} more"] * (len(texts) > SHOWN_MAX))

@@ -162,11 +162,13 @@ def test_every_replaced_value_is_reported_and_nothing_else(plant: Plant) -> None
         about_stages = [item for item in conditions if item["kind"] in ("stage-warning", "dead-letters", "incident")]
         return {item["id"].rpartition("/")[2].removeprefix("store-"): item["text"] for item in about_stages}
 
-    def is_complete(texts: dict[str, str]) -> bool:
-        return all(part in texts.get(name, "") for name, device in DEVICES.items() for part in device.warnings)
+    def are_expected() -> bool:
+        texts = warnings()
+        assert texts.keys() == {name for name, device in DEVICES.items() if device.warnings}, texts
+        assert all(part in texts[name] for name, device in DEVICES.items() for part in device.warnings), texts
+        return True
 
-    expected = {name for name, device in DEVICES.items() if device.warnings}
-    wait_for(lambda: is_complete(texts := warnings()) and texts.keys() == expected, "exactly the expected warnings")
+    wait_for(are_expected, "exactly the expected warnings")
 
 
 def test_a_preview_proposes_fields_and_uses_the_zone_of_the_stage(plant: Plant) -> None:

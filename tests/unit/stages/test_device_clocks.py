@@ -211,7 +211,8 @@ def test_an_offset_is_reported_until_the_clock_is_right(monkeypatch, offsets_s, 
         pump.wait(10)
     assert warning in pump.collector.warning and bool(warning) == bool(pump.collector.warning)
     pump.send(20)
-    assert not pump.collector.warning
+    assert "the clock of" not in pump.collector.warning
+    assert bool(pump.collector.warning) == ("arrival time" in warning), "a replaced time stays reported"
 
 
 def test_age_declares_that_old_times_are_normal(monkeypatch):

@@ -35,7 +35,7 @@ from headworks.records.typed_records import (
     types_header,
 )
 from headworks.stage.databases.column_values import EPOCH
-from headworks.stage.devices.clock_offsets import CLOCKS_MAX, ClockOffsets
+from headworks.stage.devices.clock_offsets import ClockOffsets
 from headworks.stage.devices.device_time import AGE_S_MAX, ARRIVAL_TYPES, stamp
 from headworks.stage.notices import Notices
 from headworks.stage.transforms.field_values import USES_ARRIVAL, Converter, Report
@@ -49,10 +49,7 @@ _encode = msgspec.json.Encoder(decimal_format="number").encode
 
 
 class Interpreter:
-    """Not thread-safe. `fields` has the definitions by name. `missing`: the fields that no record has had so far.
-
-    `implausible_keys` has those whose latest time was replaced by the arrival time.
-    """
+    """Not thread-safe. `fields` has the definitions by name. `missing`: the fields that no record has had so far."""
 
     def __init__(self, fields: Mapping[str, str], zone: tzinfo, report: Report, age_s_max: float = AGE_S_MAX) -> None:
         self._format, self._report = fields.get(FORMAT_FIELD, "json"), report
@@ -64,7 +61,7 @@ class Interpreter:
         self._converters = [Converter(rule, zone, report) for rule in self.rules]
         self._age_s_max = next((rule.age_s_max for rule in self.rules if rule.age_s_max), age_s_max)
         self._expects_old_times = any(rule.age_s_max for rule in self.rules)
-        self.clocks, self.implausible_keys = ClockOffsets(None), set[str]()
+        self.clocks = ClockOffsets(None)
         self._wildcards = [converter for converter in self._converters if converter.rule.name.endswith("*")]
         named = [rule for rule in self.rules if not rule.name.endswith("*")]
         self._consumed = {rule.path for rule in named if not rule.metadata}
@@ -177,7 +174,7 @@ class Interpreter:
             if index in empty or record.value is None:
                 continue
             if moment is not None:
-                self._observe_clock(keys[index], device_ms, record.timestamp_ms, is_plausible=not reason)
+                self._observe_clock(keys[index], device_ms, record.timestamp_ms)
             if reason and moment is not None:
                 shown = moment.isoformat(timespec="seconds")
                 self._report("clock", f"field `time`: {shown} is {reason}", USES_ARRIVAL)
@@ -185,12 +182,8 @@ class Interpreter:
                 self._report("time", "field `time`: a record has none", USES_ARRIVAL)
         return tuple(times_ms), arrivals
 
-    def _observe_clock(self, key: bytes | None, device_ms: int, arrival_ms: int, *, is_plausible: bool) -> None:
+    def _observe_clock(self, key: bytes | None, device_ms: int, arrival_ms: int) -> None:
         name = (key or b"")[:KEY_BYTES_MAX].decode(errors="replace")
-        if is_plausible:
-            self.implausible_keys.discard(name)
-        elif len(self.implausible_keys) < CLOCKS_MAX:
-            self.implausible_keys.add(name)
         if self._expects_old_times and device_ms < arrival_ms:
             self.clocks.forget(name)
         else:
@@ -236,8 +229,6 @@ class Interpreted:
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         interpreted, origins, failed = self._interpreter.apply(records)
-        if not self._interpreter.implausible_keys:
-            self._notices.end("clock")
         result = self._transform.apply(topic, partition, interpreted)
         return result.traced_back(origins, failed, len(records))
 
