@@ -65,6 +65,7 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             client.producer().append("t", [Record(None, b"1")])
             client.commit_offsets("slow", {("t", 0): 0})
         with serving(here, tmp_path_factory.mktemp("prometheus")) as url:
+            wait_for(lambda: ask(url, "up == 1"), "the first scrape")
             yield url
 
 

@@ -68,35 +68,36 @@ def disk(tmp_path: Path) -> Iterator[Path]:
         yield tmp_path / "disk"
 
 
-def test_a_full_disk_is_shown_starts_a_task_and_is_remembered(platform: Platform, disk: Path) -> None:
-    where = f'value.kind == "HealthFailed" and value.about == "storage:{disk}" or value.about == "nothing"'
-    alarm = task("alarm", ["cat", "/dev/null"], triggers=(Data("events", where=where),))
-    apply(platform, alarm, folders=(str(disk),))
-    health_row = shown(platform, f"storage:{disk}", lambda: fill(disk / "filler"), "failed")
-    assert health_row["reason"] == f"file system {disk} is 100 % full (0 B free)"
-    assert health_row["values"]["free_bytes"] == 0
-    storage = row(platform, "storage")
-    assert (storage["state"], storage["parts"][0]["id"]) == ("failed", f"storage:{disk}")  # the worst is first
-    assert health_row["reason"] in platform.get("/v1/platform")["machine"]  # for `hw status`
-    assert health_row["reason"] in [
-        problem["text"] for problem in platform.get("/v1/problems")["platform"]
-    ]  # for the console
-    event = wait_for(lambda: platform.get("/v1/events?kind=HealthFailed")["events"][-1], "the event")
-    assert (event["about"], event["data"]["was"]) == (f"storage:{disk}", "ok")
-    wait_for(lambda: platform.instance("alarm")["exit"], "the task that the event starts")
+def test_a_full_disk_is_shown_starts_a_task_and_is_remembered(disk: Path) -> None:
+    with running() as platform:
+        where = f'value.kind == "HealthFailed" and value.about == "storage:{disk}" or value.about == "nothing"'
+        alarm = task("alarm", ["cat", "/dev/null"], triggers=(Data("events", where=where),))
+        apply(platform, alarm, folders=(str(disk),))
+        health_row = shown(platform, f"storage:{disk}", lambda: fill(disk / "filler"), "failed")
+        assert health_row["reason"] == f"file system {disk} is 100 % full (0 B free)"
+        assert health_row["values"]["free_bytes"] == 0
+        storage = row(platform, "storage")
+        assert (storage["state"], storage["parts"][0]["id"]) == ("failed", f"storage:{disk}")  # the worst is first
+        assert health_row["reason"] in platform.get("/v1/platform")["machine"]  # for `hw status`
+        assert health_row["reason"] in [
+            problem["text"] for problem in platform.get("/v1/problems")["platform"]
+        ]  # for the console
+        event = wait_for(lambda: platform.get("/v1/events?kind=HealthFailed")["events"][-1], "the event")
+        assert (event["about"], event["data"]["was"]) == (f"storage:{disk}", "ok")
+        wait_for(lambda: platform.instance("alarm")["exit"], "the task that the event starts")
 
-    def remembered() -> float:
-        at = row(platform, "storage") and time.time()
-        return at if _state_at(platform, at) == "failed" else 0.0
+        def remembered() -> float:
+            at = row(platform, "storage") and time.time()
+            return at if _state_at(platform, at) == "failed" else 0.0
 
-    at = wait_for(remembered, "the fault in the history")
-    platform.kill_system()
-    assert _state_at(platform, at) == "failed"
-    (disk / "filler").unlink()
-    wait_for(lambda: row(platform, "storage")["state"] == "ok", "room on the disk")
-    assert _state_at(platform, at) == "failed"
-    event = wait_for(lambda: platform.get("/v1/events?kind=HealthRecovered")["events"][-1], "the event")
-    assert event["about"] == f"storage:{disk}"
+        at = wait_for(remembered, "the fault in the history")
+        platform.kill_system()
+        assert _state_at(platform, at) == "failed"
+        (disk / "filler").unlink()
+        wait_for(lambda: row(platform, "storage")["state"] == "ok", "room on the disk")
+        assert _state_at(platform, at) == "failed"
+        event = wait_for(lambda: platform.get("/v1/events?kind=HealthRecovered")["events"][-1], "the event")
+        assert event["about"] == f"storage:{disk}"
 
 
 def _state_at(platform: Platform, at: float) -> str:

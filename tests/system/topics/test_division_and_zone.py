@@ -50,7 +50,7 @@ def test_version_2_keeps_remainders_and_uses_the_zone() -> None:
         assert "in UTC, not in Europe/Berlin" in in_utc.err
 
         file.write_text(PLATFORM % 2)
-        here.hw("apply").good()
+        here.hw("apply", "--wait").good()
         here.hw("topic", "produce", "parts", PARTS).good()
         wait_for(lambda: "1 rule violation" in here.hw("status").out, "the alarm")
         assert not here.hw("status", "--json").json["stage_advice"]

@@ -16,6 +16,8 @@ from support.broker_clients import Seen, client, take_until
 from support.cli import Site, site
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 SERVICES = """
 topics:
   any: {}

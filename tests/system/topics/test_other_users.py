@@ -24,7 +24,7 @@ topics: {orders: {}}
 services:
   talker: {command: [sh, -c, "echo my password is hunter2; exec sleep 86400"], ready: {log: password}}
 """
-pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="needs root: becoming another user")
+pytestmark = [pytest.mark.ordered, pytest.mark.skipif(os.getuid() != 0, reason="needs root: becoming another user")]
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ from support.shipped_recipes import declare
 from support.waiting import wait_for
 
 PLATFORM = """
-topics: {raw: {partitions: 2}, plant.odd: {}, empty: {}, few: {}, plain: {}, quoted: {}}
+topics: {raw: {partitions: 2}, plant.odd: {}, empty: {}, few: {}, plain: {}, payloads: {}, quoted: {}}
 stages:
   lake: {from: raw, to: "service:server/plant/?every=1s&partition=date"}
   archive: {from: raw, to: "parquet:it's[1]/?every=1s"}
@@ -84,8 +84,8 @@ def test_mixed_types_and_malformed_records_are_reported(here: Site) -> None:
 
 def test_warnings_concern_only_the_values_that_the_query_uses(here: Site) -> None:
     assert "mixed types" not in here.hw("query", 'select count(key) from "plant.odd"').good().err
-    here.hw("topic", "produce", "plain", "9.50", "1200.00", "unavailable").good()
-    result = here.hw("query", "select min(value) as low, max(value) as high from plain", "--json").good()
+    here.hw("topic", "produce", "payloads", "9.50", "1200.00", "unavailable").good()
+    result = here.hw("query", "select min(value) as low, max(value) as high from payloads", "--json").good()
     assert result.json["rows"] == [{"low": 9.5, "high": 1200}] and "'unavailable'" in result.err
     here.hw("topic", "produce", "quoted", '{"t":"9.5","p":{"t":9.5},"s":"a"}', '{"t":"12.25","p":{"t":12}}').good()
     for expression, warns in (("q.t", True), ("p->>'t'", True), ("t::double", False), ("s", False)):
