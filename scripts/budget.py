@@ -1,8 +1,8 @@
-"""The recorded cost of each test file, the gate's budget, and the shards that follow from the costs.
+"""The recorded cost of each test file, and the budgets of the gate and the shards.
 
-tests/costs.tsv has the CPU seconds of a file's tests in the gate, and the CPU and elapsed seconds of the whole file in
-its shard. `~` marks an estimate, which `./test --record` replaces with a measurement.
-Run as a script, this module prints the shard numbers as JSON.
+tests/costs.tsv has the CPU seconds of a file's tests in the gate, the number of its shard, and the CPU and elapsed
+seconds of the whole file there. `~` marks an estimate, which `./test --record` replaces with a measurement. A file
+keeps its shard, so running the shards in turn reaches every file. Run as a script, this prints their numbers as JSON.
 
 Read next: `cost_report.py`.
 """
@@ -36,6 +36,7 @@ class Recorded:
     """A row of the table. None means not measured."""
 
     gate_cpu_s: float | None = None
+    shard: int | None = None
     shard_cpu_s: float | None = None
     shard_wall_s: float | None = None
     is_estimate: bool = False  # of the costs in the shard
@@ -43,14 +44,16 @@ class Recorded:
     @classmethod
     def parse(cls, cells: Sequence[str]) -> Recorded:
         """Read the cells that follow the file name."""
-        gate_cpu_s, shard_cpu_s, shard_wall_s = (None if cell == "-" else float(cell.lstrip("~")) for cell in cells)
-        return cls(gate_cpu_s, shard_cpu_s, shard_wall_s, is_estimate=cells[1].startswith("~"))
+        gate_cpu_s, shard, cpu_s, wall_s = (None if cell == "-" else float(cell.lstrip("~")) for cell in cells)
+        return cls(gate_cpu_s, None if shard is None else int(shard), cpu_s, wall_s, cells[2].startswith("~"))
 
     def cells(self) -> list[str]:
         """Return the cells that follow the file name."""
+        in_gate = "-" if self.gate_cpu_s is None else f"{self.gate_cpu_s:.1f}"
+        if self.shard is None:
+            return [in_gate, "-", "-", "-"]
         mark = "~" if self.is_estimate else ""
-        values = (("", self.gate_cpu_s), (mark, self.shard_cpu_s), (mark, self.shard_wall_s))
-        return ["-" if seconds is None else f"{prefix}{seconds:.1f}" for prefix, seconds in values]
+        return [in_gate, str(self.shard), f"{mark}{self.shard_cpu_s:.1f}", f"{mark}{self.shard_wall_s:.1f}"]
 
     @property
     def shard_load_s(self) -> float:
@@ -76,17 +79,12 @@ class Budget:
             return sorted(selection.tests, key=lambda file: -(self.of(file).gate_cpu_s or 0.0))
         return sorted(selection.tests, key=lambda file: -(self.of(file).shard_wall_s or 0.0))
 
-    def shards(self) -> list[list[str]]:
-        """Divide the files outside the gate into consecutive runs, so that a new file moves few others."""
-        shards: list[list[str]] = []
-        load_s = 0.0
+    def shards(self) -> dict[int, list[str]]:
+        """Return the files outside the gate by shard. Those that have none yet run in the first."""
+        shards: dict[int, list[str]] = {}
         for file in self._suite.outside_gate():
-            if not shards or load_s + self.of(file).shard_load_s > SHARD_CPU_S_MAX:
-                shards.append([])
-                load_s = 0.0
-            shards[-1].append(file)
-            load_s += self.of(file).shard_load_s
-        return shards
+            shards.setdefault(self.of(file).shard or 1, []).append(file)
+        return dict(sorted(shards.items()))
 
     def problems(self) -> list[str]:
         """Return the violations of the budget, and the files whose cost is missing or obsolete."""
@@ -98,8 +96,11 @@ class Budget:
         for file in self._suite.outside_gate():
             if self.of(file).shard_cpu_s is None:
                 problems.append(f"{file} has no cost in its shard; run ./test --record {file}")
-            elif max(self.of(file).shard_wall_s or 0.0, self.of(file).shard_load_s / CORES) > SHARD_S - OVERHEAD_S:
+            elif (self.of(file).shard_wall_s or 0.0) > SHARD_S - OVERHEAD_S:
                 problems.append(f"{file} takes longer than a shard may; divide it")
+        for number, load_s in self._shard_loads_s().items():
+            if load_s > SHARD_CPU_S_MAX:
+                problems.append(f"shard {number} costs {load_s:.0f} of {SHARD_CPU_S_MAX} CPU seconds; move a file")
         total_s = sum(self.of(file).gate_cpu_s or 0.0 for file in gate)
         if total_s > GATE_CPU_S_MAX:
             problems.append(f"the gate costs {total_s:.0f} of {GATE_CPU_S_MAX} CPU seconds; move tests to the shards")
@@ -134,7 +135,8 @@ class Budget:
                 row.shard_cpu_s = cost.cpu_s
                 row.shard_wall_s = cost.wall_s
                 row.is_estimate = False
-        lines = ["file\tgate_cpu_s\tshard_cpu_s\tshard_wall_s"]
+                row.shard = row.shard or self._shard_with_room(row.shard_load_s)
+        lines = ["file\tgate_cpu_s\tshard\tshard_cpu_s\tshard_wall_s"]
         for file in sorted(self._rows.keys() - set(self._obsolete())):
             row = self._rows[file]
             if file not in gate:
@@ -144,10 +146,22 @@ class Budget:
             lines.append("\t".join([file, *row.cells()]))
         (self._suite.root / TABLE).write_text("\n".join(lines) + "\n", encoding="utf-8")
 
+    def _shard_loads_s(self) -> dict[int, float]:
+        loads_s: dict[int, float] = {}
+        for row in self._rows.values():
+            if row.shard is not None:
+                loads_s[row.shard] = loads_s.get(row.shard, 0.0) + row.shard_load_s
+        return loads_s
+
+    def _shard_with_room(self, load_s: float) -> int:
+        """The lightest shard, or a new one if that is too full."""
+        loads_s = self._shard_loads_s()
+        with_room = [number for number in loads_s if loads_s[number] + load_s <= SHARD_CPU_S_MAX]
+        return min(with_room, key=loads_s.__getitem__, default=max(loads_s, default=0) + 1)
+
     def _obsolete(self) -> list[str]:
         return sorted(self._rows.keys() - set(self._suite.files()))
 
 
 if __name__ == "__main__":
-    count = len(Budget(Suite(Path(__file__).resolve().parent.parent)).shards())
-    print(json.dumps(list(range(1, count + 1))))
+    print(json.dumps(list(Budget(Suite(Path(__file__).resolve().parent.parent)).shards())))

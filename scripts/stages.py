@@ -2,7 +2,7 @@
 
 A stage is a directory of tests/. Similar stages share a pool of pytest workers, so that no CPU is idle while the last
 test of a stage finishes. The output of a pool goes to build/tests/<pool>.log and the terminal (see pytest_process.py).
-`suite.py` selects the tests, and `budget.py` divides those outside the gate into shards.
+`suite.py` selects the tests, and `budget.py` has their costs and shards.
 
 The exit status is 0 only if no test failed or hung, every pool ran a test and, with CI=true, every skipped test is
 listed in tests/skips.txt. In the gate, a shard or `--all`, a few end-to-end tests may pass in a rerun, and are then
@@ -119,8 +119,8 @@ def parse(arguments: Sequence[str], suite: Suite, budget: Budget) -> argparse.Na
             parser.error(f"unknown stage or path: {path} (choose from {', '.join(names)}, or a path below them)")
     if options.patience < 1:
         parser.error("--patience must be at least 1")
-    if options.shard is not None and not 1 <= options.shard <= len(budget.shards()):
-        parser.error(f"--shard must be between 1 and {len(budget.shards())}")
+    if options.shard is not None and options.shard not in budget.shards():
+        parser.error(f"unknown shard: {options.shard} (choose from {', '.join(map(str, budget.shards()))})")
     if options.record and (options.quick or options.nightly or options.pytest):
         parser.error("--record needs --ci, --shard, --subject, --all or a path, without --nightly or pytest arguments")
     return options
@@ -139,7 +139,7 @@ def select(suite: Suite, budget: Budget, options: argparse.Namespace) -> Selecti
         selection = suite.gate()
     elif options.shard is not None:
         shards = budget.shards()
-        selection = Selection.of_files(shards[options.shard - 1])
+        selection = Selection.of_files(shards[options.shard])
         print(f"Shard {options.shard} of {len(shards)}: {len(selection.tests)} files", flush=True)
     elif options.subject:
         selection = Selection.of_files(suite.matching(suite.subjects()[options.subject]))

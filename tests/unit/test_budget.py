@@ -60,14 +60,14 @@ def test_an_ordered_file_is_selected_only_whole(suite: Suite, entry: str, marks:
 
 
 def test_a_gate_above_its_budget_is_a_problem(suite: Suite) -> None:
-    costs = {UNIT: f"{GATE_CPU_S_MAX - 10} - -", JOURNEY: "10 50 50", OTHER: "- 900 900"}
+    costs = {UNIT: f"{GATE_CPU_S_MAX - 10} - - -", JOURNEY: "10 1 50 50", OTHER: "- 1 900 900"}
     assert budget_of(suite, costs).problems() == []
-    (problem,) = budget_of(suite, costs | {JOURNEY: "11 50 50"}).problems()
+    (problem,) = budget_of(suite, costs | {JOURNEY: "11 1 50 50"}).problems()
     assert problem.startswith(f"the gate costs {GATE_CPU_S_MAX + 1} of {GATE_CPU_S_MAX} CPU seconds")
 
 
 def test_missing_obsolete_and_excessive_costs_are_problems(suite: Suite) -> None:
-    budget = budget_of(suite, {"tests/unit/test_gone.py": "1 - -", JOURNEY: "1 - -", OTHER: "- 1 901"})
+    budget = budget_of(suite, {"tests/unit/test_gone.py": "1 - - -", JOURNEY: "1 - - -", OTHER: "- 1 1 901"})
     assert budget.problems() == [
         "tests/costs.tsv lists tests/unit/test_gone.py, which does not exist",
         f"{UNIT} has no cost in the gate; run ./test --ci --record {UNIT}",
@@ -76,28 +76,35 @@ def test_missing_obsolete_and_excessive_costs_are_problems(suite: Suite) -> None
     ]
 
 
-@pytest.mark.parametrize(
-    ("other", "expected"),
-    [
-        ("- 100 100", [[JOURNEY, OTHER]]),
-        ("- 101 100", [[JOURNEY], [OTHER]]),
-        ("- 1 202", [[JOURNEY], [OTHER]]),  # it mostly waits
-    ],
-)
-def test_a_shard_takes_files_until_it_is_full(suite: Suite, other: str, expected: list[list[str]]) -> None:
-    assert budget_of(suite, {JOURNEY: f"1 {SHARD_CPU_S_MAX - 100} 1", OTHER: other}).shards() == expected
+@pytest.mark.parametrize(("other", "is_too_full"), [("100 100", False), ("101 100", True), ("1 202", True)])
+def test_a_shard_above_its_budget_is_a_problem(suite: Suite, other: str, is_too_full: bool) -> None:
+    """A file that mostly waits counts by its duration."""
+    budget = budget_of(suite, {UNIT: "1 - - -", JOURNEY: f"1 1 {SHARD_CPU_S_MAX - 100} 1", OTHER: f"- 1 {other}"})
+    assert [problem.partition(" costs")[0] for problem in budget.problems()] == ["shard 1"] * is_too_full
+
+
+@pytest.mark.parametrize(("cpu_s", "expected"), [(100, {2: [JOURNEY, OTHER]}), (101, {2: [JOURNEY], 3: [OTHER]})])
+def test_a_new_file_gets_a_shard_with_room(suite: Suite, cpu_s: int, expected: dict[int, list[str]]) -> None:
+    budget = budget_of(suite, {JOURNEY: f"1 2 {SHARD_CPU_S_MAX - 100} 1"})
+    assert budget.shards() == {1: [OTHER], 2: [JOURNEY]}
+    budget.record(measured({OTHER: cpu_s}), is_reduced=False)
+    assert Budget(suite).shards() == expected
 
 
 def test_grown_files_overrun_the_budget_but_a_slow_machine_does_not(suite: Suite) -> None:
-    budget = budget_of(suite, dict.fromkeys([UNIT, JOURNEY, OTHER], "800 - -"))
+    budget = budget_of(suite, dict.fromkeys([UNIT, JOURNEY, OTHER], "800 - - -"))
     assert budget.overrun(measured({UNIT: 2400, JOURNEY: 2500, OTHER: 2600})) == []
     (problem,) = budget.overrun(measured({UNIT: 400, JOURNEY: 400, OTHER: 800}))
     assert "3200 of 3000 CPU seconds" in problem and f"grew most: {OTHER}" in problem
 
 
 def test_recording_keeps_the_costs_of_other_runs(suite: Suite) -> None:
-    budget = budget_of(suite, {"tests/unit/test_gone.py": "1 - -", JOURNEY: "1 ~2 ~3", OTHER: "4 ~5 ~6"})
+    budget = budget_of(suite, {"tests/unit/test_gone.py": "1 - - -", JOURNEY: "1 1 ~2 ~3", OTHER: "4 2 ~5 ~6"})
     budget.record(measured({JOURNEY: 7}), is_reduced=True)
     budget.record(measured({UNIT: 8, OTHER: 9}), is_reduced=False)
     _, *rows = map(str.split, suite.source("tests/costs.tsv").splitlines())
-    assert rows == [[JOURNEY, "7.0", "~2.0", "~3.0"], [OTHER, "-", "9.0", "18.0"], [UNIT, "8.0", "-", "-"]]
+    assert rows == [
+        [JOURNEY, "7.0", "1", "~2.0", "~3.0"],
+        [OTHER, "-", "2", "9.0", "18.0"],
+        [UNIT, "8.0", "-", "-", "-"],
+    ]

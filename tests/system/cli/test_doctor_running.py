@@ -28,6 +28,8 @@ from support.ports import free_port
 from support.processes import end_tree
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:

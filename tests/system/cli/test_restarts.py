@@ -8,6 +8,8 @@ import pytest
 
 from support.cli import Site, site
 
+pytestmark = pytest.mark.ordered
+
 UNITS = """
 services:
   api:

@@ -23,7 +23,7 @@ def test_the_gate_and_the_shards_select_every_test() -> None:
     suite = Suite(ROOT)
     gate = suite.gate()
     in_gate = collected(*gate.arguments(gate.tests), "-m", "not slow", is_gate=True)
-    shard_files = [file for shard in Budget(suite).shards() for file in shard]
+    shard_files = [file for shard in Budget(suite).shards().values() for file in shard]
     everything = collected()
     assert len(everything) > len(in_gate) and len(shard_files) == len(set(shard_files))
     assert {test for test in everything - in_gate if test.partition("::")[0] not in shard_files} == set()

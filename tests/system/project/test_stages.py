@@ -19,7 +19,7 @@ from support.processes import alive, end, started
 from support.waiting import wait_for
 
 ROOT = Path(__file__).resolve().parents[3]
-COSTS_HEADER = "file\tgate_cpu_s\tshard_cpu_s\tshard_wall_s\n"
+COSTS_HEADER = "file\tgate_cpu_s\tshard\tshard_cpu_s\tshard_wall_s\n"
 
 
 @pytest.fixture
@@ -266,7 +266,7 @@ def test_the_gate_fails_in_ci_below_the_minimum_test_count(stages, monkeypatch, 
 def test_the_longest_file_begins_first(stages: ModuleType) -> None:
     write(stages, "from pathlib import Path\ndef test_a(): assert Path('begun').exists()\n", "system/test_a.py")
     write(stages, "from pathlib import Path\ndef test_b(): Path('begun').touch()\n", "system/test_b.py")
-    (stages.ROOT / "tests/costs.tsv").write_text(f"{COSTS_HEADER}tests/system/test_b.py\t-\t1\t9\n")
+    (stages.ROOT / "tests/costs.tsv").write_text(f"{COSTS_HEADER}tests/system/test_b.py\t-\t1\t1\t9\n")
     assert stages.main(["system"]) == 0
 
 

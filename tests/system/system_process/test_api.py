@@ -29,6 +29,8 @@ from support.channel import environment, speaker
 from support.platform import Platform, running, service, task
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 SPAWNED = Ready(kind="spawned")
 PS_FIELDS = {
     "app", "name", "instance", "kind", "wanted", "found", "run", "pid", "ready", "restarts", "started_at", "version",

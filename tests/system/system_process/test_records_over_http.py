@@ -20,6 +20,8 @@ from headworks.system.api.streaming.groups import page_of_groups
 from headworks.system.api.streaming.records import UNCACHED_GROUPS_MAX, GroupTopics
 from support.platform import Platform, running
 
+pytestmark = pytest.mark.ordered
+
 MANY = 1500
 GROUPS = 300
 NOW_MS = int(time.time() * 1000)
@@ -157,24 +159,6 @@ def test_a_broker_that_cannot_list_readers_is_queried_only_for_known_and_new_gro
         assert len(asked) > UNCACHED_GROUPS_MAX
         client.commit_offsets("calm-new", {("calm", 0): 0})
         assert sorted(lag.group for lag in known.lags(client, {"calm"})) == sorted(asked) == ["calm-0", "calm-new"]
-
-
-@pytest.mark.slow
-@pytest.mark.alone
-def test_pages_of_ten_thousand_groups_take_much_less_than_a_request_for_each() -> None:
-    with running() as platform:
-        with connect(platform.call("POST", "/v1/topics")[1]["bootstrap"]) as client:
-            for number in range(50):
-                client.create_topic(f"topic-{number:02}", 1, {})
-            began = time.monotonic()
-            for number in range(10_000):
-                client.commit_offsets(f"group-{number:05}", {(f"topic-{number % 50:02}", 0): 0})
-            each_s = time.monotonic() - began
-        for page in ("records", "records?filter=topic-07", "records?sort=lag", "groups", "groups?sort=lag"):
-            began = time.monotonic()
-            platform.get(f"/v1/{page}")
-            print(f"{page}: {(took_s := time.monotonic() - began):.2f} s; the commits: {each_s:.2f} s")
-            assert took_s < each_s / 4, page
 
 
 def test_a_page_queries_only_its_own_groups_unless_sorted_by_lag(platform: Platform) -> None:

@@ -14,6 +14,8 @@ from headworks.model.triggers import After, Data
 from support.platform import Platform, running, service, task
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 FAILED = Data(topic="events", where='value.kind in ["RunFailed", "GaveUp"]')
 
 

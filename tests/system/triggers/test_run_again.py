@@ -10,6 +10,8 @@ import pytest
 from support.cli import Site, site
 from support.waiting import wait_for
 
+pytestmark = pytest.mark.ordered
+
 UNITS = """
 topics: {readings: {}}
 tasks:
