@@ -1,6 +1,6 @@
 """The sizes of the long-running tests: reduced in the gate, normal in shards, much larger in the nightly run.
 
-`./test --nightly` sets the large sizes (see scripts/nightly.py) and a base seed that changes daily. It prints that seed;
+`./test --nightly` sets the large sizes (see scripts/nightly.py) and a daily base seed. It prints that seed;
 set TEST_SEED to reproduce the run.
 """
 

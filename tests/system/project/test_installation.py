@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from stages import NIGHTLY
+from nightly import SIZES
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs/installation.md").read_text()
@@ -53,7 +53,7 @@ def test_the_installation_guide_installs_and_removes_headworks(
 ) -> None:
     (tmp_path / "headworks").symlink_to(ROOT)
     assert not removal or f"`{removal}`" in section("Remove Headworks")
-    kept = {name: value for name, value in os.environ.items() if name not in NIGHTLY and not name.startswith("XDG_")}
+    kept = {name: value for name, value in os.environ.items() if name not in SIZES and not name.startswith("XDG_")}
     path = f"{tmp_path}/.local/bin:{programs}:{Path(sys.base_prefix) / 'bin'}:/usr/local/bin:/usr/bin:/bin"
     env = {**kept, "HOME": str(tmp_path), "PATH": path, "SHELL": "/bin/bash"}
 

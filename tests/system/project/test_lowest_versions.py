@@ -15,7 +15,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from headworks.operations.self_update.packages import DEVELOPMENT_EXTRAS
-from stages import NIGHTLY
+from nightly import SIZES
 
 ROOT = Path(__file__).parents[3]
 # Every module is imported, records are packed by all codecs, commands and programs use the API and the channel.
@@ -41,7 +41,7 @@ def test_every_dependency_has_a_minimum() -> None:
 def test_the_lowest_versions_work(tmp_path: Path) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     python = str(tmp_path / "env/bin/python")
-    env = {name: value for name, value in os.environ.items() if name not in NIGHTLY}
+    env = {name: value for name, value in os.environ.items() if name not in SIZES}
     install = [python, "-m", "pip", "install", "-q", "-e"]
     extras = ",".join(project["optional-dependencies"].keys() - DEVELOPMENT_EXTRAS)
     for command in (

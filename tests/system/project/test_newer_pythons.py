@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from stages import NIGHTLY
+from nightly import SIZES
 
 ROOT = Path(__file__).parents[3]
 VERSIONS = ("3.12", "3.13", "3.14")
@@ -47,7 +47,7 @@ def python(version: str, folder: Path) -> str:
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_newer_python_works(version: str, tmp_path: Path) -> None:
     programs = tmp_path / "env/bin"
-    env = {name: value for name, value in os.environ.items() if name not in NIGHTLY}
+    env = {name: value for name, value in os.environ.items() if name not in SIZES}
     env |= {"PATH": f"{programs}:{os.environ['PATH']}", "HEADWORKS_HOME": str(tmp_path / "home")}
     for command, folder in (
         ([python(version, tmp_path / "python"), "-m", "venv", str(tmp_path / "env")], ROOT),

@@ -31,10 +31,10 @@ from typing import Any
 
 from headworks.errors import Refused
 from headworks.model.device_values import UNSET_BEFORE_MS
-from headworks.records.event_order import order_ms
 from headworks.model.field_types import FieldTypes
 from headworks.model.record_counts import Outcome
 from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
+from headworks.records.event_order import order_ms
 from headworks.records.record_groups import RecordGroup
 from headworks.records.sql.comparisons import UNCONVERTED, Comparisons, register_conversions
 from headworks.records.sql.counters import Counters
