@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from typing import Any
 
+from asyncua import ua
 from asyncua.sync import Server
 
 NAMESPACE = "urn:example:plant"
@@ -23,3 +25,11 @@ def opcua_server(port: int, configure: Callable[[Any], object] = lambda _: None)
         yield server
     finally:
         server.stop()
+
+
+def use_clock(server: Any, now: Callable[[], float]) -> None:
+    """Report this time as the server's own. The server must have been configured with `disable_clock`."""
+    server.aio_obj.set_attribute_value_callback(
+        ua.NodeId(ua.ObjectIds.Server_ServerStatus_CurrentTime),
+        lambda *_: ua.DataValue(ua.Variant(datetime.fromtimestamp(now(), UTC))),
+    )
