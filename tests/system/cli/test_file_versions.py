@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import json
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from headworks.client import Client
+from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
 from support.cli import Site, site
 from support.released_site import released_site
+from support.stages import consume
 from support.waiting import wait_for
 
 STAGES = """
@@ -20,6 +25,13 @@ stages:
     to: rates
     sql: select scrap / total as rate, coalesce(last_output.seen, 0) + 1 as seen from records
   copy: {from: counts, to: copies}
+"""
+WINDOW_AND_RULE = """
+topics: {counts: {}, rates: {}}
+stages:
+  hourly: {from: counts, to: rates, window: 1h, late: 0s, sql: select sum(scrap) / sum(total) as rate from records}
+alerts:
+  rules: {scrap: {topic: counts, when: 100 * scrap / total > 5}}
 """
 JOB = "tasks: {job: {command: ['true']}}\n"
 
@@ -53,6 +65,30 @@ def test_raising_the_version_restarts_only_affected_stages_and_keeps_their_state
         assert rates_after_a_record(here, 2) == [{"rate": 0, "seen": 1}, {"rate": 0.07, "seen": 2}]
         restarted = [name for name, unit in here.units().items() if unit["run"] != before[name]["run"]]
         assert restarted == ["rate"]
+
+
+def test_raising_the_version_keeps_open_windows_and_alarms() -> None:
+    def produce(scrap: int, time_s: float) -> None:
+        with connect(address) as client:
+            value = json.dumps({"scrap": scrap, "total": 100}).encode()
+            client.producer().append("counts", [Record(b"press", value, (), round(time_s * 1000))])
+
+    def alarms() -> list[Any]:
+        return [alert for alert in Client(here.home).call("GET", "/v1/alerts")["alerts"] if alert["rule"]]
+
+    last_hour_s = (time.time() // 3600 - 1) * 3600  # only a later record closes its window
+    with site() as here:
+        here.up(WINDOW_AND_RULE)
+        address = here.hw("status", "--json").json["bootstrap"]
+        produce(7, last_hour_s)
+        (alarm,) = wait_for(alarms, "the alarm")
+        write(here, 2, WINDOW_AND_RULE)
+        here.hw("apply", "--wait").good()
+        produce(9, last_hour_s + 1)
+        produce(9, time.time())
+        ((_, day),) = wait_for(lambda: consume(address, "rates"), "the result of the window")
+        assert json.loads(day.value or b"")["rate"] == 0.08
+        assert [(alert["about"], alert["raised_at"]) for alert in alarms()] == [(alarm["about"], alarm["raised_at"])]
 
 
 def test_only_version_2_fails_a_plan_that_cannot_be_applied() -> None:
