@@ -20,7 +20,7 @@ from pathlib import Path
 
 CITED_TEST = re.compile(r"\[(test_\w+)\]\(\.\./(tests/[\w/]+\.py)\)")
 OMITS_TESTS = re.compile(r"mark\.slow|slow_except|\bLOOKS\b")  # the ways to mark tests slow
-REDUCED_IN_GATE = re.compile(rf"{OMITS_TESTS.pattern}|\bgate=")  # see tests/support/sizes.py
+REDUCED_IN_GATE = re.compile(rf"{OMITS_TESTS.pattern}|\bgate=|\bSIMULATIONS\b")  # see tests/support/sizes.py
 
 
 @dataclass(frozen=True, slots=True)

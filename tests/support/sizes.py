@@ -15,7 +15,7 @@ FIRST_SEED = int(os.environ.get("TEST_SEED", "0"))
 
 
 def size(name: str, normal: int, *, gate: int | None = None) -> int:
-    """The size from the environment, or the default. Pass `gate` only in a test file, which a shard then also runs."""
+    """The size from the environment, or the default. A file that passes `gate` also runs in a shard."""
     is_reduced = gate is not None and os.environ.get("TEST_GATE")
     return int(os.environ.get(name, gate if is_reduced else normal))
 
@@ -32,5 +32,5 @@ def slow_except(cases: Iterable[object], *gate: object) -> list[object]:
     return [case if case in gate else pytest.param(case, marks=pytest.mark.slow) for case in cases]
 
 
-SIMULATIONS = size("SIMULATION_SEEDS", 500)
+SIMULATIONS = size("SIMULATION_SEEDS", 500, gate=200)
 RELEASED_RESULT_INPUTS = size("RELEASED_RESULT_INPUTS", 60)  # for each stage of the differential test

@@ -19,6 +19,7 @@ TIMEOUT_S = 60.0
 EVERY_S = 0.02
 EVERY_LATER_S = 0.1  # back off, since each poll costs both sides CPU time
 EVERY_S_MAX = 0.5  # a slow condition, such as a command, uses at most half a CPU
+LONG_WAIT_S, EVERY_LONG_S_MAX = 5.0, 2.0  # and a quarter once the wait is long
 
 
 def wait_for(condition: Callable[[], T], what: str = "", *, timeout_s: float = TIMEOUT_S) -> T:
@@ -33,7 +34,11 @@ def wait_for(condition: Callable[[], T], what: str = "", *, timeout_s: float = T
         if deadline.has_passed():
             raise _late(what or _name(condition), timeout_s, value, error) from error
         pause_s = min(EVERY_S + (asked_at - began_at) / 10, EVERY_LATER_S)
-        time.sleep(min(max(pause_s, time.monotonic() - asked_at), EVERY_S_MAX))
+        poll_s = time.monotonic() - asked_at
+        if asked_at - began_at < LONG_WAIT_S:
+            time.sleep(min(max(pause_s, poll_s), EVERY_S_MAX))
+        else:
+            time.sleep(min(max(pause_s, 3 * poll_s), EVERY_LONG_S_MAX))
 
 
 async def wait_for_async(condition: Callable[[], Awaitable[T]], what: str = "", *, timeout_s: float = TIMEOUT_S) -> T:

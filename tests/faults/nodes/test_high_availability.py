@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import time
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -179,18 +180,35 @@ def set_up(first: Site, workload: Workload) -> None:
     first.hw("topic", "migrate", "kafka", timeout_s=SLOW_S).good()
 
 
-@pytest.mark.parametrize("in_turn", [pytest.param("", id="short"), pytest.param("abc", marks=pytest.mark.slow)])
-def test_records_and_singletons_survive_lost_servers(in_turn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[list[Site], Workload]]:
+    """Three servers and an edge node, with the workload running."""
     monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{Path(program('etcd')).parent}")
     conda.jars("kafka")
-    with machines(*"abc", "box", edges=["box"]) as (a, b, c, box), site() as d:
+    with machines(*"abc", "box", edges=["box"]) as nodes:
+        a, b, c, box = nodes
         workload = Workload(box.root)
-        for node in (a, b, c, d):
+        for node in (a, b, c):
             node.root.chmod(0o711)
         set_up(a, workload)
         workload.check(b, "abc")
+        yield list(nodes), workload
 
-        for name, victim, witness in zip(in_turn, (a, b, c), (b, c, a), strict=False):
+
+def test_records_and_singletons_survive_lost_servers(cluster: tuple[list[Site], Workload]) -> None:
+    (a, b, c, box), workload = cluster
+    power_off(a)
+    workload.check(b, "bc")
+    for node in (b, c, box):  # the last Kafka member would wait for its grace period
+        power_off(node)
+
+
+@pytest.mark.slow
+def test_servers_fail_in_turn_and_together_and_one_is_replaced(cluster: tuple[list[Site], Workload]) -> None:
+    (a, b, c, box), workload = cluster
+    with site() as d:
+        d.root.chmod(0o711)
+        for name, victim, witness in zip("abc", (a, b, c), (b, c, a), strict=True):
             power_off(victim)
             workload.check(witness, "abc".replace(name, ""))
             victim.hw("up", "-d")

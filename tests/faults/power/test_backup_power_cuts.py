@@ -9,7 +9,10 @@ import pytest
 from support import orders
 from support.cli import HW
 from support.power_cuts import COMMAND_S, Machine, machine
+from support.sizes import size
 from support.waiting import wait_for
+
+CUTS = size("BACKUP_CUTS", 2, gate=1)
 
 
 def start_backup(box: Machine, repository: Path, new_snapshots: int) -> None:
@@ -36,7 +39,7 @@ def test_backups_continue_after_power_cuts_and_lose_nothing() -> None:
         orders.open_shop(box)
         orders.await_orders(box, 10)
 
-        for new_snapshots in (1, 2):  # after the base copy; after the next one and the dump
+        for new_snapshots in (1, 2)[:CUTS]:  # after the base copy; after the next one and the dump
             start_backup(box, repository, new_snapshots)
             box.power_cycle(journal=new_snapshots == 1)
             box.hw("up", "--wait").good()

@@ -20,6 +20,7 @@ from support.endurance.watcher import Watcher, watching
 from support.endurance.workloads import ROUTES, Route, Sender
 from support.endurance.world import World, running_world
 from support.fake_clock import HOUR, MINUTE
+from support.time_limits import Deadline
 from support.waiting import wait_for
 
 RECOVERY_S = 150.0
@@ -30,7 +31,7 @@ TIMED_OUT_ROLLOUT = re.compile(r"node \S+ runs (\S+) \S+ instead of (\S+): .*(?:
 INSTALLATION_S = 10 * MINUTE  # a run starts this long before a month ends
 
 
-def run_seed(seed: int, directory: Path, only: Collection[str] = ()) -> float:
+def run_seed(seed: int, directory: Path, only: Collection[str] = (), *, ends_with_restore: bool = True) -> float:
     """Return the number of simulated days. Raises AssertionError at the first violation."""
     trace, rounds, random = Trace(seed), plan(seed, only), Random(seed)
     print(f"seed {seed}; trace in {trace.directory}", flush=True)
@@ -44,7 +45,8 @@ def run_seed(seed: int, directory: Path, only: Collection[str] = ()) -> float:
                 driver.start()
                 for each in rounds:
                     driver.play(each)
-                driver.finish()
+                if ends_with_restore:
+                    driver.finish()
             summary = f"seed {seed} passed: {world.days:.1f} simulated days in {trace.elapsed_s:.0f} s"
     except BaseException as error:
         trace(f"FAILED: {error}")
@@ -260,7 +262,7 @@ class Driver:
 
     def _eventually(self, check: Callable[[], list[str]], subject: str, *, attend: bool = False) -> None:
         """Wait until a check has no violations. Its evidence may be unavailable while the platform recovers."""
-        deadline = time.monotonic() + RECOVERY_S
+        deadline = Deadline(RECOVERY_S)
         while True:
             try:
                 violations = check()
@@ -270,7 +272,7 @@ class Driver:
                 raise
             except Exception as error:
                 violations = [f"cannot collect the evidence: {error!r}"]
-            if not violations or time.monotonic() > deadline:
+            if not violations or deadline.has_passed():
                 self._require(violations, subject)
                 self._world.trace(f"  ok: {subject}")
                 return

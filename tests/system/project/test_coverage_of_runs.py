@@ -7,6 +7,7 @@ import subprocess
 import sys
 
 from budget import Budget
+from stages import files_by_pool
 from suite import Suite
 from support.tidy import ROOT
 
@@ -22,7 +23,9 @@ def collected(*arguments: str, is_gate: bool = False) -> set[str]:
 def test_the_gate_and_the_shards_select_every_test() -> None:
     suite = Suite(ROOT)
     gate = suite.gate()
-    in_gate = collected(*gate.arguments(gate.tests), "-m", "not slow", is_gate=True)
+    in_gate = set()
+    for files in files_by_pool(list(gate.tests)).values():
+        in_gate |= collected(*gate.arguments(files), "-m", "not slow", is_gate=True)
     shard_files = [file for shard in Budget(suite).shards().values() for file in shard]
     everything = collected()
     assert len(everything) > len(in_gate) and len(shard_files) == len(set(shard_files))

@@ -10,6 +10,7 @@ from celery.contrib.testing.worker import start_worker
 from support.machines import power_off
 from support.recipes import environment_of, service_site
 from support.shipped_recipes import WORKER, assert_confined, back_up, declare, restore
+from support.sizes import slow_except
 from support.waiting import TIMEOUT_S, wait_for
 
 
@@ -25,7 +26,7 @@ def assert_celery_works(url: str) -> None:
             assert app.control.ping(timeout=TIMEOUT_S, limit=1)
 
 
-@pytest.mark.parametrize("recipe", ["redis", "valkey"])
+@pytest.mark.parametrize("recipe", slow_except(["redis", "valkey"], "valkey"))
 def test_redis_serves_bound_clients_and_keeps_its_data(recipe: str) -> None:
     with service_site() as here:
         base = 'engines: {values: "service:server"}\n' + declare(recipe, maxmemory="64mb", config="maxclients 99")

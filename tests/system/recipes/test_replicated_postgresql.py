@@ -25,16 +25,18 @@ from support.machines import machines, power_off
 from support.nginx import wrapper_in
 from support.ports import free_ports
 from support.recipes import QUICK, deploy
+from support.sizes import size
 from support.waiting import wait_for
 
 SLOW_S = 400
 pytestmark = pytest.mark.timeout(3 * SLOW_S)
 SYNCHRONOUS = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'"
 Cluster = dict[str, Site]
+PAUSE_MS = size("WRITER_PAUSE_MS", 100, gate=500)
 # Appends the number of each acknowledged row to a file.
 WRITER = """\
 psql -Xqw "$DATABASE_URL" -c "CREATE TABLE IF NOT EXISTS orders (id serial)" || exit
-while sleep 0.1; do
+while sleep "$2"; do
     id=$(psql -XAqtw "$DATABASE_URL" -c "INSERT INTO orders DEFAULT VALUES RETURNING id") && echo "$id" >>"$1"
 done
 """
@@ -86,7 +88,8 @@ def start_writer(node: Site) -> Path:
     script, log = node.root / "writer.sh", node.root / "acknowledged"
     script.write_text(WRITER)
     log.touch()
-    unit = f"command: [sh, {script}, {log}], ready: spawned, bind: [db], node: any, instances: 2, {QUICK}"
+    command = f"[sh, {script}, {log}, '{PAUSE_MS / 1000}']"
+    unit = f"command: {command}, ready: spawned, bind: [db], node: any, instances: 2, {QUICK}"
     deploy(node, "shop", f"services: {{writer: {{{unit}}}}}").good()
     return log
 

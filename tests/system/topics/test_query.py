@@ -20,6 +20,7 @@ from headworks.streams.log.record_batch import Record
 from support.cli import Site
 from support.recipes import service_site
 from support.shipped_recipes import declare
+from support.sizes import slow_except
 from support.waiting import wait_for
 
 PLATFORM = """
@@ -57,7 +58,7 @@ def rows(here: Site, sql: str, *options: str) -> list[tuple[Any, ...]]:
     return [tuple(row.values()) for row in here.hw("query", sql, "--json", *options).good().json["rows"]]
 
 
-@pytest.mark.parametrize("table", ["raw", "archive", "lake", "history.raw"])
+@pytest.mark.parametrize("table", slow_except(["raw", "archive", "lake", "history.raw"], "history.raw"))
 def test_topics_and_targets_give_the_same_exact_result(here: Site, table: str) -> None:
     wait_for(lambda: str(COUNT + 1) in here.hw("query", f"select count(*) from {table}").out, "all records")
     assert rows(here, f"select sum(v), max(n), max(late) from {table}") == [(COUNT + 1.5, 2**53 + 1, "007")]
