@@ -1,6 +1,6 @@
 """Three local nodes under kills and pauses, checked against the invariants of `support/node_checker.py`.
 
-The nightly run adds partitions, full disks, clock skew, leader changes, PostgreSQL failovers and restores.
+The slow tests add partitions, full disks, clock skew, leader changes, PostgreSQL failovers and restores.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs every benchmark nightly at a small size, checking correctness and ignoring timings."""
+"""Runs every benchmark at a small size, checking correctness and ignoring timings."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ PLACES = (
     "topics/plc.raw", "groups", "graph", "versions", "versions/main", "events", "events?show=requests", "health",
     "services", "devices", "dashboards", "silences", "values",
 )  # fmt: skip
-USUAL = {(360, "dark")}  # the others run nightly; most console tests use 1400 and light
+USUAL = {(360, "dark")}  # the others are slow; most console tests use 1400 and light
 BROKEN = ["sh", "-c", "echo reading; echo the table is missing >&2; exit 3"]
 
 
