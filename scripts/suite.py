@@ -141,7 +141,7 @@ class Suite:
     def outside_gate(self) -> list[str]:
         """Return the files with a test that the gate omits or reduces. Shards run these files whole."""
         whole = {file for file, names in self.gate().tests.items() if names is None}
-        return [file for file in self.files() if file not in whole or REDUCED_IN_GATE.search(self.source(file))]
+        return [file for file in self.files() if file not in whole or self._is_reduced_in_gate(file)]
 
     def subjects(self) -> dict[str, list[str]]:
         """Return the patterns of each subject's files."""
@@ -160,6 +160,13 @@ class Suite:
     def is_ordered(self, file: str) -> bool:
         """Whether a file declares that its tests depend on their order."""
         return re.search(r"^pytestmark = .*mark\.ordered", self.source(file), re.MULTILINE) is not None
+
+    def _is_reduced_in_gate(self, file: str) -> bool:
+        """A fixture of the directory can also have slow parameters."""
+        conftest = Path(file).with_name("conftest.py").as_posix()
+        return any(
+            REDUCED_IN_GATE.search(self.source(path)) for path in (file, conftest) if (self.root / path).exists()
+        )
 
     def _entries(self, file: str) -> Iterator[tuple[str, str]]:
         for number, line in enumerate(self.source(file).splitlines(), 1):

@@ -52,6 +52,11 @@ def test_a_slow_test_puts_its_file_into_a_shard_and_cannot_be_cited(suite: Suite
     assert error.startswith("docs/guarantees.md: no test matches system/test_other.py::test_a")
 
 
+def test_a_slow_fixture_puts_the_files_of_its_directory_into_a_shard(suite: Suite) -> None:
+    write(suite, {"tests/unit/conftest.py": SLOW})
+    assert UNIT in suite.outside_gate()
+
+
 @pytest.mark.parametrize(("entry", "marks", "is_split"), [("::test_a", "", True), ("", SLOW, True), ("", "", False)])
 def test_an_ordered_file_is_selected_only_whole(suite: Suite, entry: str, marks: str, is_split: bool) -> None:
     write(suite, {OTHER: f"pytestmark = pytest.mark.ordered\n{marks}{TESTS}"})

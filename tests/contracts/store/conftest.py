@@ -28,7 +28,7 @@ SERVERS = {  # the kind of engine, and the fixture that opens it
     "postgresql": "postgresql_engines",
     "zookeeper": "zookeeper_engines",
 }
-NIGHTLY = ("format 1", "moved", "postgresql")  # the gate tests store faults without PgBouncer
+SLOW_ENGINES = ("format 1", "moved", "postgresql")  # the gate tests store faults without PgBouncer
 
 
 @pytest.fixture(autouse=True)
@@ -38,7 +38,7 @@ def frequent_bookmarks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(
-    params=[pytest.param(kind, marks=pytest.mark.slow if kind in NIGHTLY else ()) for kind in (*FOLDERS, *SERVERS)]
+    params=[pytest.param(kind, marks=pytest.mark.slow if kind in SLOW_ENGINES else ()) for kind in (*FOLDERS, *SERVERS)]
 )
 def engines(request: pytest.FixtureRequest) -> Iterator[Engines]:
     if request.param in FOLDERS:
