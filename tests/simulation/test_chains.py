@@ -186,7 +186,7 @@ def quiet(caplog):
 
 @pytest.mark.parametrize("part", range(4))
 def test_each_record_arrives_once_and_in_order(part, monkeypatch):
-    for seed in seeds(size("CHAIN_SEEDS", 40), part, 4):
+    for seed in seeds(size("CHAIN_SEEDS", 40, gate=12), part, 4):
         simulate(seed, monkeypatch)
 
 

@@ -16,7 +16,7 @@ from headworks.system.loop import loop
 from support import promises, simulated, sizes, workloads
 
 CHUNKS = 20
-SEEDS = sizes.size("SIMULATION_SEEDS", 2_000, gate=500)
+SEEDS = sizes.size("SIMULATION_SEEDS", 2_000, gate=200)
 
 
 def broken(seed: int, *, deaths_per_call: float = 0.02, idempotent: bool = True) -> list[str]:

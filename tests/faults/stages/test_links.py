@@ -39,6 +39,7 @@ from support.stages import catch_up, produce, running_stage, stages_by_hand, val
 from support.waiting import TIMEOUT_S, wait_for
 
 HOUR_S, DAY_S = 3600, 86400
+PER_HOUR = size("LINK_RECORDS_PER_HOUR", 3600, gate=360)
 OFTEN = """
 offsets.retention.check.interval.ms=1000
 transaction.remove.expired.transaction.cleanup.interval.ms=1000
@@ -61,10 +62,11 @@ def broker_with(clock: FakeClock) -> Iterator[Running]:
 
 
 def write_hour(address: str, clock: FakeClock, hour: int) -> None:
-    """A record for each second of the hour that has just ended."""
+    """Records at equal intervals of the hour that has just ended."""
     first_ms = int(clock.now() - HOUR_S) * 1000
-    numbers = range(hour * HOUR_S, (hour + 1) * HOUR_S)
-    records = [Record(b"%d" % (n % KEYS), b'{"n": %d}' % n, (), first_ms + n % HOUR_S * 1000) for n in numbers]
+    step_ms = HOUR_S * 1000 // PER_HOUR
+    numbers = range(hour * PER_HOUR, (hour + 1) * PER_HOUR)
+    records = [Record(b"%d" % (n % KEYS), b'{"n": %d}' % n, (), first_ms + n % PER_HOUR * step_ms) for n in numbers]
     with connect(address) as client:
         wait_for(lambda: client.producer().append("raw", records), "a broker whose clock has followed")
 
@@ -98,14 +100,14 @@ def test_a_link_recovers_from_a_72_hour_outage(forgets: bool, tmp_path: Path) ->
         )
         with watching({loss: in_topic(central, loss) for loss in LOSSES}) as seen:
             write_hour(edge.address, clock, 0)
-            wait_for(lambda: all(item.count >= HOUR_S for item in seen.values()), "an hour", timeout_s=3 * TIMEOUT_S)
+            wait_for(lambda: all(item.count >= PER_HOUR for item in seen.values()), "an hour", timeout_s=3 * TIMEOUT_S)
             wait_for(lambda: all(kafka.committed(group) for group in readers(kafka)), "the positions")
             groups = [group for group in readers(kafka) if not group.endswith(".claim")]
             for loss, line in lines.items():
                 line.cut_at_commit(loss)
             write_hour(edge.address, clock, 1)
             wait_for(lambda: all(line.is_cut for line in lines.values()), "the cuts")
-            wait_for(lambda: seen["answer"].count > HOUR_S, "the commit whose answer is lost")
+            wait_for(lambda: seen["answer"].count > PER_HOUR, "the commit whose answer is lost")
             for hour in range(2, 74):
                 clock.advance(HOUR_S)
                 write_hour(edge.address, clock, hour)
@@ -116,12 +118,12 @@ def test_a_link_recovers_from_a_72_hour_outage(forgets: bool, tmp_path: Path) ->
                     edge.kill()
             wait_for(lambda: all(f"{loss}: cannot" in stages[0].log() for loss in LOSSES), "messages about the links")
             wait_for(lambda: sum(bool(kafka.committed(group)) for group in groups) == 2 * (not forgets))
-            assert seen["request"].count == HOUR_S
+            assert seen["request"].count == PER_HOUR
             for line in lines.values():
                 line.mend()
-            wait_for(lambda: all(item.count >= 74 * HOUR_S for item in seen.values()), "all", timeout_s=5 * TIMEOUT_S)
+            wait_for(lambda: all(item.count >= 74 * PER_HOUR for item in seen.values()), "all", timeout_s=5 * TIMEOUT_S)
             assert [stage.end() for stage in stages] == [0, 0]
-    assert [item.faults(range(74 * HOUR_S)) for item in seen.values()] == [{}, {}], stages[0].log()
+    assert [item.faults(range(74 * PER_HOUR)) for item in seen.values()] == [{}, {}], stages[0].log()
 
 
 @pytest.mark.slow

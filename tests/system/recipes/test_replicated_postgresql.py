@@ -32,6 +32,7 @@ SLOW_S = 400
 pytestmark = pytest.mark.timeout(3 * SLOW_S)
 SYNCHRONOUS = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'"
 Cluster = dict[str, Site]
+SWITCHOVERS = size("SWITCHOVERS", 1, gate=0)
 PAUSE_MS = size("WRITER_PAUSE_MS", 100, gate=500)
 # Appends the number of each acknowledged row to a file.
 WRITER = """\
@@ -124,12 +125,13 @@ def test_acknowledged_rows_survive_the_loss_of_the_primary(cluster: Cluster) -> 
     log = start_writer(cluster["b"])
     await_rows(log)
     assert len(query(cluster["c"], SYNCHRONOUS)) == 1
-    drained = primary(cluster["b"])
-    assert "moved the leader of db" in cluster["b"].hw("node", "drain", drained, timeout_s=SLOW_S).good().err
-    assert primary(cluster["b"]) != drained
-    cluster["b"].hw("node", "drain", drained, "--end").good()
-    await_sync(cluster["b"])
-    check_rows(cluster["b"], log)
+    for _ in range(SWITCHOVERS):
+        drained = primary(cluster["b"])
+        assert "moved the leader of db" in cluster["b"].hw("node", "drain", drained, timeout_s=SLOW_S).good().err
+        assert primary(cluster["b"]) != drained
+        cluster["b"].hw("node", "drain", drained, "--end").good()
+        await_sync(cluster["b"])
+        check_rows(cluster["b"], log)
     outrun_standbys(cluster["b"])
     power_off(cluster.pop(primary(cluster["b"])))
     lost_at, survivor = time.monotonic(), next(iter(cluster.values()))
