@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from functools import partial
 from pathlib import Path
@@ -67,5 +68,7 @@ def test_an_unknown_part_is_a_usage_error(capsys) -> None:
 
 
 def test_the_scheduled_workflow_runs_every_part() -> None:
-    names = ", ".join(f'"{name}"' for name in parts(small=False))
-    assert f"[{names}]" in (ROOT / ".github/workflows/ci.yml").read_text()
+    """The gate and the shards replace the part `suite`."""
+    workflow = (ROOT / ".github/workflows/ci.yml").read_text()
+    assert json.dumps([part for part in parts(small=False) if part != "suite"]) in workflow
+    assert all(command in workflow for command in (".ci/run", "scripts/budget.py", "./test --shard"))
