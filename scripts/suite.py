@@ -64,7 +64,8 @@ STAGES = (
     Stage("endurance", END_TO_END, 21),
     Stage("docs", END_TO_END, 43),
     Stage("clients", END_TO_END, 175),
-    Stage("faults", END_TO_END, 630),
+    Stage("connectors", END_TO_END, 150),
+    Stage("faults", END_TO_END, 560),
     Stage("system", END_TO_END, 850),
 )
 ON_REQUEST = (Stage("vm", Pool("vm")), Stage("windows", Pool("windows")))  # they need an emulated machine, or Wine

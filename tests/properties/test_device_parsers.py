@@ -15,9 +15,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from paho.mqtt.properties import VariableByteIntegers
 
-from headworks.stage.devices.mqtt_packets import Message, PacketStream, acknowledgements
-from headworks.stage.devices.opcua_changes import parse_response
-from headworks.stage.devices.opcua_session import decode
+from headworks.connectors.mqtt.runtime.packets import Message, PacketStream, acknowledgements
+from headworks.connectors.opcua.runtime.changes import parse_response
+from headworks.connectors.opcua.runtime.session import decode
 
 BLOBS = st.binary(max_size=20) | st.sampled_from([120, 127, 128, 16_380, 16_384]).map(bytes)
 MESSAGES = st.tuples(BLOBS, BLOBS, st.integers(0, 0xFFFF), st.booleans())

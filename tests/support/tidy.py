@@ -36,11 +36,11 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
         "src/headworks/stage/databases/sqlite",
         "src/headworks/stage/windowing/window_buffer.py",
     ),
-    "asyncua": ("examples/", "src/headworks/stage/devices/opcua_"),
+    "asyncua": ("examples/", "src/headworks/connectors/opcua/runtime/"),
     "pymodbus": (
         "examples/",
-        "src/headworks/stage/devices/modbus_connection.py",
-        "src/headworks/stage/devices/modbus_host.py",
+        "src/headworks/connectors/modbus/runtime/connection.py",
+        "src/headworks/connectors/modbus/runtime/host.py",
     ),
     "psycopg": (
         "src/headworks/store/postgres",

@@ -1,4 +1,4 @@
-"""Server addresses and TLS options, shared by `mqtt.py` and `http.py`."""
+"""Server addresses and TLS options, shared by the network connectors."""
 
 from __future__ import annotations
 

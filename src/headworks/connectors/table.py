@@ -6,13 +6,17 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 
-from headworks.connectors import http, modbus, mqtt, opcua, parquet, s3, table_sources, table_targets, topics
+from headworks.connectors import parquet, s3, table_sources, table_targets, topics
 from headworks.connectors.declaration import (
     Connector,
     Scheme,
     interval,
     split_path,
 )
+from headworks.connectors.http import declaration as http
+from headworks.connectors.modbus import declaration as modbus
+from headworks.connectors.mqtt import declaration as mqtt
+from headworks.connectors.opcua import declaration as opcua
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
 from headworks.model.stages import SHARED, Address, StageSpec, shared_name

@@ -14,8 +14,7 @@
     kafka/          topics, and live insertion, removal and reordering of stages
     databases/      PostgreSQL and SQLite tables
     capture/        PostgreSQL change data capture
-    devices/        MQTT, Modbus and OPC UA
-    web/            webhooks, HTTP pollers and HTTP targets
+    devices/        what the sources of all device protocols share
     archives/       Parquet files
 
 Each target has its own delivery and position, so a slow target does not delay the others. Records and position are

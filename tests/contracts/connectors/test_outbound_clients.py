@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from headworks.config.outbound import store_outbound
 from headworks.config.recipes.pins import PinnedPrograms
+from headworks.connectors.http.runtime.endpoint import HttpEndpoint
 from headworks.connectors.table import parse_address
 from headworks.errors import Unavailable
 from headworks.home import Layout
@@ -29,7 +30,6 @@ from headworks.operations.services.packages import install_pinned, newest_versio
 from headworks.stage import tls
 from headworks.stage.archives.bucket import Bucket
 from headworks.stage.transforms.avro import AvroDecoder
-from headworks.stage.web.http_endpoint import HttpEndpoint
 from headworks.streams.log.record_batch import Record
 from headworks.system.notifications import sender
 from support.certificates import self_signed

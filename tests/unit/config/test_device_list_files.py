@@ -11,7 +11,7 @@ import pytest
 from headworks.config.planning import plan
 from headworks.config.reading.diagnostics import ConfigError
 from headworks.connectors.device_lists import unpack
-from headworks.connectors.modbus import device_address
+from headworks.connectors.modbus.declaration import device_address
 from headworks.connectors.table import parse_address
 from support.config import loaded_from
 

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from headworks.connectors.mqtt.runtime.window import InflightWindow
 from headworks.stage import live_source
-from headworks.stage.devices.mqtt_window import InflightWindow
 from headworks.stage.interface import Position
 from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, LiveSource
 from headworks.streams.log.record_batch import Record

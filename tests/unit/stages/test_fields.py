@@ -13,6 +13,7 @@ import pytest
 import yaml
 
 from headworks.connectors.fields import parse_rule
+from headworks.connectors.http.runtime.json_bodies import FORM, records_in
 from headworks.errors import Refused
 from headworks.model.field_types import fits
 from headworks.operations.topics.field_proposal import proposal
@@ -21,7 +22,6 @@ from headworks.records.typed_records import declared_types, decode_fields
 from headworks.stage import notices
 from headworks.stage.transforms.fields import Interpreted
 from headworks.stage.transforms.transform import Sql, Unchanged
-from headworks.stage.web.json_bodies import FORM, records_in
 from headworks.streams.log.record_batch import Record
 
 NOW_MS = 1_793_000_000_000

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from headworks.connectors.mqtt.runtime.overload import Bursts, PacketIdGaps, Saturation
 from headworks.stage import missed_input
-from headworks.stage.devices.mqtt_overload import Bursts, PacketIdGaps, Saturation
 from headworks.stage.missed_input import CLEAR_S, MissedInput, PollSchedule
 
 

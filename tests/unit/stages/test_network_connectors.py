@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from headworks import extras
+from headworks.connectors.http.runtime.endpoint import retry_after_s
+from headworks.connectors.http.runtime.json_bodies import records_in
 from headworks.connectors.table import SOURCES, TARGETS, commit_interval_s, parse_address
 from headworks.errors import Refused
-from headworks.stage.web.http_endpoint import retry_after_s
-from headworks.stage.web.json_bodies import records_in
 from support.config import loaded_from
 
 

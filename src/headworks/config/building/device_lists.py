@@ -13,9 +13,11 @@ from typing import Any, NamedTuple
 from headworks.config.building.declared import Declared
 from headworks.config.reading.regular_files import read_regular_file
 from headworks.config.schema.stages import Stage
-from headworks.connectors import modbus, modbus_fields, opcua
 from headworks.connectors.device_lists import DEVICE_COLUMNS, DEVICES_MAX, NODE_COLUMNS, TAGS_MAX, Row, further, pack
 from headworks.connectors.lookups import LOOKUPS, parse_lookup
+from headworks.connectors.modbus import declaration as modbus
+from headworks.connectors.modbus import fields as modbus_fields
+from headworks.connectors.opcua import declaration as opcua
 from headworks.connectors.table import SOURCES
 from headworks.errors import Refused
 from headworks.model.stages import Address

@@ -24,8 +24,8 @@ from headworks.config.reading.variables import VariableError, expand
 from headworks.config.schema.stages import Stage
 from headworks.connectors.declaration import COMMIT_INTERVAL_S, UNRESOLVED
 from headworks.connectors.fields import check_fields
-from headworks.connectors.http import WEBHOOK, listen_problem
-from headworks.connectors.mqtt import hides_refusals
+from headworks.connectors.http.declaration import WEBHOOK, listen_problem
+from headworks.connectors.mqtt.declaration import hides_refusals
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
 from headworks.errors import Error
 from headworks.foundation.durations import duration_text

@@ -1,1 +1,1 @@
-"""The MQTT, Modbus and OPC UA connectors. Their sources build on `live_source.py`."""
+"""Shared by the sources of all device protocols. The protocols themselves are in `headworks/connectors/`."""

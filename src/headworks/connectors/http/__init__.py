@@ -1,0 +1,1 @@
+"""The HTTP connector. Start at `declaration.py`."""

@@ -1,0 +1,1 @@
+"""The part of the HTTP connector that runs in a stage."""

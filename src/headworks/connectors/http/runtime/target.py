@@ -1,0 +1,78 @@
+"""A URL as a target. The position is the stage's consumer group in the source, committed after each 2xx response."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from headworks.connectors.http.declaration import REJECTIONS
+from headworks.connectors.http.runtime.endpoint import HttpEndpoint
+from headworks.errors import Refused, Unavailable
+from headworks.records.record_fields import RecordFields
+from headworks.stage.group_target import GroupTarget
+from headworks.stage.route import Route
+from headworks.streams.log.record_batch import Record
+
+JSON = "application/json"
+
+
+class HttpTarget(GroupTarget):
+    """See `GroupTarget`."""
+
+    def __init__(self, route: Route) -> None:
+        super().__init__(route)
+        self._endpoint = HttpEndpoint(route.target)
+        self.records_max = int(route.target.options.get("batch", 1))
+        self._rejected: set[tuple[int, int]] = set()  # partitions and offsets since the last success
+
+    def send(self, partition: int, records: Mapping[str, Record]) -> None:
+        entries = list(records.items())
+        for start in range(0, len(entries), self.records_max):
+            self._post(partition, dict(entries[start : start + self.records_max]))
+
+    def _post(self, partition: int, records: Mapping[str, Record]) -> None:
+        if self._route.stopping.is_set():
+            raise Unavailable("the stage is stopping")
+        if "batch" in self._route.target.options:
+            elements = (
+                b'{"id":"%s",%s' % (record_id.encode(), RecordFields(partition, record).line(self._topic)[1:])
+                for record_id, record in records.items()
+            )
+            body, headers = b"[%s]" % b",".join(elements), {"Content-Type": JSON}
+        else:
+            ((record_id, record),) = records.items()
+            body = b"null" if record.value is None else record.value
+            headers = {"Content-Type": _content_type(body), "Idempotency-Key": record_id}
+        try:
+            self._endpoint.send(body, headers)
+        except Refused as error:
+            self._count_rejection({(partition, record.offset) for record in records.values()}, error)
+            raise
+        finally:
+            self.throttled_until = self._endpoint.retry_at
+        self._accepted.update(records)
+        self._rejected.clear()
+
+    def _count_rejection(self, origins: set[tuple[int, int]], error: Refused) -> None:
+        """A server that rejects everything has a fault of its own, such as an expired client certificate."""
+        if len(origins) > 1 or origins <= self._rejected:  # the delivery is still isolating the record
+            return
+        if len(self._rejected) >= int(self._route.target.options.get("rejections", REJECTIONS)):
+            message = f"{len(self._rejected) + 1} records in a row were rejected: {error.message}"
+            raise Unavailable(message, hint="if the records are at fault, raise the option `rejections`") from error
+        self._rejected |= origins
+
+    def close(self) -> None:
+        self._endpoint.close()
+        super().close()
+
+
+def _content_type(body: bytes) -> str:
+    try:
+        msgspec.json.decode(body.decode(), type=msgspec.Raw)
+    except UnicodeDecodeError:
+        return "application/octet-stream"
+    except (msgspec.DecodeError, RecursionError):
+        return "text/plain; charset=utf-8"
+    return JSON

@@ -1,0 +1,1 @@
+"""The Modbus connector. Start at `declaration.py`."""

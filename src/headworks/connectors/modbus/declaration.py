@@ -1,0 +1,224 @@
+"""The devices on a Modbus connection. See `runtime/source.py`, and `fields.py` for the register map."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from functools import partial
+from typing import NamedTuple
+from urllib.parse import unquote, urlsplit
+
+from headworks.connectors.declaration import (
+    COMMIT_INTERVAL_S,
+    Connector,
+    FieldProblem,
+    Option,
+    Problem,
+    Scheme,
+    choice,
+    interval,
+    split_path,
+)
+from headworks.connectors.device_lists import Row
+from headworks.connectors.modbus.fields import (
+    COUNT_MAX,
+    FIELDS_MAX,
+    GAP,
+    ORDERS,
+    ModbusField,
+    intended_address,
+    parse_field,
+)
+from headworks.connectors.servers import server_problem
+from headworks.errors import Refused
+from headworks.foundation.durations import duration
+from headworks.model.report_limits import value_fault
+from headworks.model.stages import Address
+
+NUMBERS_WARNED = 3  # 40001 to 40003; the readings of SunSpec and SMA devices really have higher addresses
+NAME_CHARS_MAX = 128  # of a device in a list
+_BROADCAST = Problem("unit 0 is the broadcast address of a serial line", "use the device's own address")
+_OCTET = r"(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
+_IPV4 = re.compile(rf"{_OCTET}(\.{_OCTET}){{3}}")  # the resolver would read 010 as octal, and accept a plain number
+_FORMS = "modbus://HOST:502/UNIT or modbus:/dev/ttyUSB0?unit=1"
+
+
+class DeviceAddress(NamedTuple):
+    """Where a device of a list is."""
+
+    host: str
+    port: int
+    unit: int
+
+
+def is_list(address: Address) -> bool:
+    """Whether the host is `*`, which stands for the stage's `hosts`."""
+    return bool(re.match(r"modbus://\*([:/]|$)", address.place))
+
+
+def device_address(address: Address, row: Row) -> DeviceAddress:
+    """Validate a row of `hosts`, and complete it from the stage's address. Raises Refused."""
+    if len(row["name"]) > NAME_CHARS_MAX or value_fault(row["name"], None):
+        hint = f"use up to {NAME_CHARS_MAX} letters, digits, single spaces and any of . : / @ % + = _ -"
+        raise Refused("invalid device name", hint=hint)
+    host = row["host"]
+    if host.count(":") > 1 and "[" not in host:
+        host = f"[{host}]"
+    server = f"{host}:{row['port']}" if row.get("port") else host
+    if re.search(r"[/@?#\s]", server) or server_problem(Address("modbus", f"modbus://{server}", "", {})):
+        raise Refused(f"{server[:80]!r} is not a valid host and port")
+    url = urlsplit(f"//{server}")
+    if re.fullmatch(r"[\d.]+", url.hostname or "") and not _IPV4.fullmatch(url.hostname or ""):
+        hint = "write four numbers without leading zeros; in a spreadsheet, format the column as text"
+        raise Refused(f"{url.hostname} is not a valid IP address", hint=hint)
+    unit = row.get("unit_id") or _units_of(address)
+    if problem := _integer("unit_id", 0, 255, unit):
+        raise Refused(problem.message)
+    default_port = re.match(r"modbus://\*:([0-9]{1,5})", address.place)
+    return DeviceAddress(url.hostname or "", url.port or (int(default_port[1]) if default_port else 502), int(unit))
+
+
+def is_serial(address: Address) -> bool:
+    """Whether the address is a serial port: a path, or a name such as COM3."""
+    return address.place.startswith(("/", "COM"))
+
+
+def fields_by_unit(address: Address, fields: Mapping[str, ModbusField]) -> dict[int, dict[str, ModbusField]]:
+    """The fields to read from each unit."""
+    by_unit = dict[int, dict[str, ModbusField]]()
+    for name, field in fields.items():
+        for unit in field.units or map(int, _units_of(address).split(",")):
+            by_unit.setdefault(unit, {})[name] = field
+    return by_unit
+
+
+def _units_of(address: Address) -> str:
+    return address.resource or address.options.get("unit", "1")
+
+
+def _parse(text: str, declared: Collection[str]) -> Address:
+    location, options = split_path(text, declared, "`modbus:`")
+    if match := re.fullmatch(r"(?://)?(/[^/].*)", location):
+        return Address("modbus", unquote(match[1]), "", options)
+    if re.fullmatch("COM[1-9][0-9]{0,2}", location.upper()):
+        return Address("modbus", location.upper(), "", options)
+    if match := re.fullmatch(r"//[^/@#]+(?:/([^/]*))?", location):
+        return Address("modbus", f"modbus:{location}", "", options, match[1] or "")
+    raise ValueError(f"invalid Modbus address; write {_FORMS}")
+
+
+def _integer(name: str, low: int, high: int, value: str) -> Problem | None:
+    is_valid = re.fullmatch("[0-9]{1,9}", value) and low <= int(value) <= high
+    return None if is_valid else Problem(f"`{name}` must be an integer from {low} to {high}")
+
+
+def _check_units(value: str) -> Problem | None:
+    return next(filter(None, (_integer("unit", 0, 255, unit) for unit in value.split(","))), None)
+
+
+def _duration(longest: str, value: str) -> Problem | None:
+    if (problem := interval(value)) or 0.01 <= duration(value) <= duration(longest):
+        return problem
+    return Problem(f"`{value}` is out of range", f"use a duration from 10ms to {longest}")
+
+
+def _check_name(value: str) -> Problem | None:
+    is_valid = re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", value)
+    return None if is_valid else Problem("`name` must be 1 to 64 ASCII letters, digits, dots, hyphens or underscores")
+
+
+def _validate(address: Address) -> Problem | None:
+    if is_serial(address):
+        if not all(unit.strip("0") for unit in _units_of(address).split(",")):
+            return _BROADCAST
+        return None if address.place.isprintable() else Problem("invalid path of a serial port")
+    if is_list(address):
+        if "name" in address.options or "," in _units_of(address):
+            return Problem("the names and unit ids of a list belong in `hosts`", "write modbus://*/1")
+        address = address._replace(place=address.place.replace("*", "host", 1))
+    if server_problem(address):
+        return Problem("the address has no valid host and port", f"write {_FORMS}")
+    if options := address.options.keys() & _SERIAL_OPTIONS:
+        return Problem(f"`{min(options)}` applies only to serial ports", "remove it")
+    if address.resource and "unit" in address.options:
+        return Problem("the unit id is given twice", "remove the option `unit`")
+    return _check_units(address.resource) if address.resource else None
+
+
+def _check_fields(address: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
+    if not 0 < len(fields) <= FIELDS_MAX:
+        hint = "write, for example, `fields: {level: holding 0 int16}`"
+        yield FieldProblem("", f"a Modbus source needs 1 to {FIELDS_MAX} `fields`", hint)
+    parsed = {}
+    for name, text in fields.items():
+        try:
+            parsed[name] = field = parse_field(name, text, address.options.get("order", ""))
+        except ValueError as error:
+            message, _, hint = str(error).partition("; ")
+            yield FieldProblem(name, message, hint)
+            continue
+        if problem := _field_problem(address, field):
+            yield FieldProblem(name, problem.message, problem.hint)
+        elif (intended := intended_address(field)) in range(NUMBERS_WARNED) and "0x" not in text:
+            hint = f"write `{field.table} {intended}`, or {field.address:#x} if the address is correct"
+            yield FieldProblem(name, f"{field.address} looks like a register number, not an address", hint, True)
+    by_unit = {} if _check_units(_units_of(address)) else fields_by_unit(address, parsed)
+    if len(fields) <= FIELDS_MAX < sum(map(len, by_unit.values())):
+        yield FieldProblem("", f"the units have more than {FIELDS_MAX} fields in total", "use several stages")
+    for name in fields if len(by_unit) > 1 else ():
+        if name.lower() == "unit":
+            yield FieldProblem(name, f"the field name `{name}` is reserved with several units", "choose another name")
+
+
+def _field_problem(address: Address, field: ModbusField) -> Problem | None:
+    if field.units and is_list(address):
+        return Problem("all devices of a list have the same fields", "remove `unit=`, and use a stage for each kind")
+    if 0 in field.units and is_serial(address):
+        return _BROADCAST
+    if field.exponent_address is not None and field.span[1] - field.span[0] > COUNT_MAX[field.table]:
+        return Problem("the scale factor is too far away for one request", "check the address in `sf`")
+    return _check_units(str(max(field.units, default=1)))
+
+
+_SERIAL_OPTIONS = {
+    "baud": Option(partial(_integer, "baud", 50, 4_000_000), "The speed of a serial line", "`9600`"),
+    "parity": Option(choice("parity", "none", "even", "odd"), "`none`, `even` or `odd`", "`none`"),
+    "data_bits": Option(partial(_integer, "data_bits", 7, 8), "7 or 8", "`8`"),
+    "stop_bits": Option(partial(_integer, "stop_bits", 1, 2), "1 or 2", "`1`"),
+}
+_OPTIONS = {
+    "unit": Option(_check_units, "The unit ids, separated by commas, unless they are in the path", "`1`"),
+    "name": Option(_check_name, "The record key, and the prefix of the live values", "the stage's name"),
+    "every": Option(partial(_duration, "7d"), "The polling interval, from `10ms` to `7d`", "`1s`"),
+    "timeout": Option(partial(_duration, "10s"), "The wait for each response, up to `10s`", "`3s`; serial `1s`"),
+    "connect_delay": Option(partial(_duration, "10s"), "A pause after connecting, up to `10s`"),
+    "delay": Option(partial(_duration, "10s"), "A pause between a response and the next request, up to `10s`"),
+    "order": Option(
+        choice("order", *ORDERS),
+        "Required for numbers above 16 bits. `ABCD` is big-endian, `CDAB` reverses the registers of a number, `BADC` "
+        "swaps the bytes of every register (also for 16-bit types and strings), and `DCBA` does both",
+    ),
+    "batch": Option(
+        partial(_integer, "batch", 1, 2000),
+        "A lower limit per request, for devices that reject long reads. A field and its `sf` are never split",
+        "125 registers, 2,000 bits",
+    ),
+    "gap": Option(
+        partial(_integer, "gap", 0, 2000),
+        "How many unused addresses a request may span. Use `0` if reading a register has side effects",
+        f"`{GAP}`",
+    ),
+    "framing": Option(choice("framing", "rtu", "ascii"), "`rtu` or `ascii`", "Modbus TCP; serial `rtu`"),
+}
+SOURCE = Connector(
+    Scheme("modbus", "Modbus", _parse, extra="modbus"),
+    "headworks.connectors.modbus.runtime.source:create_source",
+    {**_OPTIONS, **_SERIAL_OPTIONS},
+    _validate,
+    guarantee="samples; a failed poll is recorded as bad",
+    replayable=False,
+    commit_interval_s=COMMIT_INTERVAL_S,
+    more_extras=lambda address: ("serial",) if is_serial(address) else (),
+    check_fields=_check_fields,
+    preview="headworks.connectors.modbus.runtime.source:preview",
+)

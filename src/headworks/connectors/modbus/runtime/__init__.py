@@ -1,0 +1,1 @@
+"""The part of the Modbus connector that runs in a stage."""

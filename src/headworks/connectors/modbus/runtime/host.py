@@ -1,0 +1,163 @@
+"""A non-blocking connection to one host of a device list. pymodbus encodes and decodes the frames."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from pymodbus.exceptions import ModbusException
+from pymodbus.framer import FRAMER_NAME_TO_CLASS, FramerType
+from pymodbus.pdu import DecodePDU, bit_message, register_message
+
+from headworks.connectors.modbus.runtime.connection import NoConnection, values_of
+from headworks.connectors.modbus.runtime.unit import ModbusUnit, UnitPoll
+from headworks.errors import Refused, Unavailable
+from headworks.foundation.durations import duration
+from headworks.native.devices import error_text, high_socket
+
+RESPONSE_BYTES_MAX = 2048  # the longest frame has 513
+_REQUESTS: dict[str, Any] = {
+    "coil": bit_message.ReadCoilsRequest,
+    "discrete": bit_message.ReadDiscreteInputsRequest,
+    "holding": register_message.ReadHoldingRegistersRequest,
+    "input": register_message.ReadInputRegistersRequest,
+}
+
+
+class ModbusHost:
+    """Has one request in flight at a time. The connection stays open between polls."""
+
+    def __init__(self, host: str, port: int, options: Mapping[str, str]) -> None:
+        logging.getLogger("pymodbus").setLevel(logging.CRITICAL)
+        self._host, self._port = host, port
+        self.timeout_s = duration(options.get("timeout", "3s"))
+        self._delay_s = duration(options.get("delay", "0s"))
+        self._connect_delay_s = duration(options.get("connect_delay", "0s"))
+        self._has_transaction_ids = "framing" not in options
+        self._framer = FRAMER_NAME_TO_CLASS[FramerType(options.get("framing", "socket"))](DecodePDU(False))
+        self._socket: socket.socket | None = None
+        self._response: asyncio.Future[Any] | None = None
+        self._received = b""
+        self._unit = self._transaction = 0
+        self._ready_at = 0.0
+
+    async def poll(self, unit: ModbusUnit) -> UnitPoll:
+        """Raises Unavailable."""
+        poll, reads = unit.begin()
+        with suppress(StopIteration):
+            request = next(reads)
+            while True:
+                try:
+                    registers = await self._read(unit.number, request.table, request.start, request.end - request.start)
+                except (Refused, Unavailable) as error:
+                    request = reads.throw(error)
+                else:
+                    request = reads.send(registers)
+        return poll
+
+    def close(self) -> None:
+        """The next request reconnects."""
+        if self._socket is not None:
+            asyncio.get_running_loop().remove_reader(self._socket)
+            self._socket.close()
+            self._socket = None
+
+    async def _read(self, unit: int, table: str, start: int, count: int) -> list[int]:
+        if (early_s := self._ready_at - time.monotonic()) > 0:
+            await asyncio.sleep(early_s)
+        self._unit = unit
+        self._transaction = self._transaction % 0xFFFF + 1
+        request = _REQUESTS[table](address=start, count=count, dev_id=unit, transaction_id=self._transaction)
+        try:
+            response = await self._request(self._framer.buildFrame(request))
+        except (TimeoutError, ModbusException) as error:
+            if not self._has_transaction_ids:  # a late response would pass for the response to the next request
+                await asyncio.sleep(self.timeout_s)
+            self.close()
+            raise Unavailable(f"no valid response from unit {unit} within {self.timeout_s:g}s") from error
+        except OSError as error:
+            self.close()
+            raise Unavailable("the connection was closed") from error
+        finally:
+            self._ready_at = time.monotonic() + self._delay_s
+        try:
+            return values_of(response, unit, table, count)
+        except Unavailable:
+            if not response.isError():
+                self.close()
+            raise
+
+    async def _request(self, frame: bytes) -> Any:
+        if self._socket is not None:
+            with suppress(ConnectionError):  # many devices close idle connections
+                return await self._exchange(self._socket, frame)
+            self.close()
+        try:
+            self._socket = connection = await self._connect()
+        except OSError as error:
+            cause = error_text(error.errno) if error.errno and error.errno > 0 else error.strerror
+            raise NoConnection(cause or "timed out") from error
+        asyncio.get_running_loop().add_reader(connection, self._on_readable, connection)
+        await asyncio.sleep(self._connect_delay_s)
+        return await self._exchange(connection, frame)
+
+    async def _connect(self) -> socket.socket:
+        loop, failure = asyncio.get_running_loop(), OSError()
+        try:
+            addresses = socket.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+        except socket.gaierror:
+            addresses = await loop.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM)
+        for family, _, _, _, address in addresses:
+            connection = high_socket(family)
+            connection.setblocking(False)
+            try:
+                async with asyncio.timeout(self.timeout_s):
+                    await loop.sock_connect(connection, address)
+                return connection
+            except OSError as error:
+                connection.close()
+                failure = error
+            except asyncio.CancelledError:
+                connection.close()
+                raise
+        raise failure
+
+    async def _exchange(self, connection: socket.socket, frame: bytes) -> Any:
+        loop = asyncio.get_running_loop()
+        connection.sendall(frame)
+        self._received = b""
+        self._response = loop.create_future()
+        timer = loop.call_later(self.timeout_s, self._fail, TimeoutError)
+        try:
+            return await self._response
+        finally:
+            timer.cancel()
+
+    def _on_readable(self, connection: socket.socket) -> None:
+        try:
+            chunk = connection.recv(RESPONSE_BYTES_MAX)
+        except BlockingIOError:
+            return
+        except OSError:
+            chunk = b""
+        self._received += chunk
+        if not chunk or len(self._received) > RESPONSE_BYTES_MAX:
+            self.close()
+            self._fail(ConnectionResetError)
+        elif self._response is not None and not self._response.done():
+            try:
+                _, response = self._framer.handleFrame(self._received, self._unit, self._transaction)
+            except Exception as error:  # pymodbus raises various types for a malformed frame
+                self._fail(ModbusException(str(error)))
+                return
+            if response is not None:
+                self._response.set_result(response)
+
+    def _fail(self, error: Exception | type[Exception]) -> None:
+        if self._response is not None and not self._response.done():
+            self._response.set_exception(error)

@@ -1,0 +1,1 @@
+"""The MQTT connector. Start at `declaration.py`."""

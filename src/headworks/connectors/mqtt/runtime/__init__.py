@@ -1,0 +1,1 @@
+"""The part of the MQTT connector that runs in a stage."""

@@ -1,0 +1,175 @@
+"""An MQTT subscription as a source. Messages are acknowledged only after the topic has stored them.
+
+The session's client id and filters are stored with the position, so they follow a stage that is renamed or fails over.
+The home has a copy for a target that is new or was deleted.
+Read next: `connection.py`.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import deque
+from collections.abc import Mapping
+from contextlib import closing
+from math import inf
+from urllib.parse import parse_qsl, urlencode
+
+from headworks.connectors.mqtt.declaration import BROKER_QUEUE, filters_in, without_share
+from headworks.connectors.mqtt.runtime.connection import QOS_0_WARNING, MqttConnection, new_client_id
+from headworks.errors import Error
+from headworks.model.stage_home import StageHome
+from headworks.native.machine import machine_id
+from headworks.stage import memory
+from headworks.stage.interface import Position
+from headworks.stage.live_source import BATCH_RECORDS_MAX, LiveSource
+from headworks.stage.missed_input import Cause
+from headworks.stage.positions.claims import digest
+from headworks.stage.positions.writer import fetch_home
+from headworks.stage.route import Route
+from headworks.streams.log.record_batch import Record
+
+PREVIEW_S = 5.0
+LINGER_S = 0.05  # after a small read, so that the next messages share a wake-up
+BUSY_S = 0.25  # while the window fills faster than this, a long pause could overflow the broker's queue
+BUSY_LINGER_S = 0.003
+SMALL_RECORDS, SMALL_BYTES = 10, 64 * 1024  # a larger read may have filled the broker's send window
+RECENT_MAX = 3 * BATCH_RECORDS_MAX  # messages whose redelivery is recognized
+log = logging.getLogger("headworks")
+
+
+class MqttSource(LiveSource):
+    """See `LiveSource`. The key of a record is the MQTT topic."""
+
+    has_sender_queue = True
+
+    def __init__(self, route: Route) -> None:
+        super().__init__(route)
+        self._address, self._report = route.source, route.report
+        self._qos, self._extra_filters = int(route.source.options.get("qos", 1)), route.source.options.get("also", "")
+        self._filters = filters_in(route.source.resource, self._extra_filters)
+        self._connection: MqttConnection | None = None
+        self._session: dict[str, str] = {}
+        self._linger_until = self._busy_until = self._confirmed_at = 0.0
+        self._recent = deque[int](maxlen=RECENT_MAX)
+
+    def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
+        """See `Source`. The delivery stores a new client id before its first use."""
+        stored = dict(parse_qsl(known[0].note if known else memory.recall(memory.SESSION)))
+        machine = digest(*machine_id())
+        previous = stored.get("client", "")
+        is_copy = previous and stored.get("machine") != machine and _may_share_broker(fetch_home())
+        client_id = self._address.options.get("client_id") or ("" if is_copy else previous) or new_client_id()
+        if previous and client_id != previous:
+            self._report(f"the MQTT client id has changed; messages queued for `client_id={previous}` are not read")
+        if self._connection is None or client_id != self._session["client"]:
+            self.close()
+            self._session = stored if client_id == previous else {}
+            self._store(client=client_id, machine=machine)
+        return super().resume(known)
+
+    def receive(self, wait_s: float) -> list[Record]:
+        try:
+            if self._connection is None:
+                self._connection = MqttConnection(self._address, self._session["client"], is_persistent=True)
+                self._subscribe(self._connection)
+            if (linger_s := self._linger_until - time.monotonic()) > 0:
+                time.sleep(linger_s)
+                self._connection.saturation.waited(linger_s)
+            records = self._connection.receive(wait_s)
+        except Error:
+            self.close()
+            raise
+        self._report_duplicates(self._connection)
+        self.missed.add(Cause.DROPPED_BY_BROKER, self._connection.gaps.take_missing())
+        if bursts := self._connection.bursts.take_count():
+            self._report_bursts(bursts)
+        is_small = (
+            0 < len(records) < SMALL_RECORDS and sum(len(record.value or b"") for record in records) < SMALL_BYTES
+        )
+        if is_small and not self._connection.window.is_limiting:
+            now = time.monotonic()
+            self._linger_until = now + (BUSY_LINGER_S if now < self._busy_until else LINGER_S)
+        return records
+
+    def _report_bursts(self, count: int) -> None:
+        """Without a declared limit, a burst may be harmless, so it raises no condition."""
+        is_declared = "broker_queue" in self._address.options
+        if not is_declared and Cause.BURSTS.name.lower() not in self.missed.totals:
+            log.warning(
+                "a burst may have lost messages if the broker of %s queues only about %d; "
+                "set the option `broker_queue` to its limit to monitor this",
+                self._address.shown,
+                BROKER_QUEUE,
+            )
+        self.missed.add(Cause.BURSTS, count, weight=float(is_declared))
+
+    def _report_duplicates(self, connection: MqttConnection) -> None:
+        """They are not dropped, because a new message may have the same packet ID and content."""
+        receipts = connection.take_fingerprints()
+        if any(is_resent and fingerprint in self._recent for fingerprint, is_resent in receipts):
+            self._report(
+                f"the broker of {self._address.shown} has resent messages after a lost connection; "
+                "they are stored twice"
+            )
+        self._recent.extend([fingerprint for fingerprint, _ in receipts])
+
+    def suspend(self) -> None:
+        """See `Suspendable`. After a disconnect, the broker would resend the batch that is being retried."""
+
+    def sender_blocked_at(self) -> float:
+        return inf if self._connection is None else self._connection.window.full_at
+
+    def _subscribe(self, connection: MqttConnection) -> None:
+        session = self._session
+        previous = filters_in(session["filter"], session.get("also", "")) if session.get("filter") else []
+        is_resumed = connection.connect()
+        if previous and not is_resumed and self._qos:
+            self._report(f"the broker of {self._address.shown} has lost the session; messages may be missing")
+        qos = self._qos
+        can_keep = is_resumed and not connection.is_v5 and int(session.get("qos") or 1) == qos
+        for topics in self._filters:
+            if not (can_keep and topics in previous):  # MQTT 3.1.1 would resend retained messages
+                qos = min(qos, connection.subscribe(topics, self._qos))
+        for topics in previous if is_resumed else ():
+            if topics not in self._filters:
+                connection.unsubscribe(topics)
+        self.warning = QOS_0_WARNING.format(self._address.shown) if qos < self._qos else ""
+        self._store(filter=self._address.resource, also=self._extra_filters, qos="" if qos else "0")
+        log.info("subscribed to %s as %s", self._address.shown, self._session["client"])
+
+    def _store(self, **fields: str) -> None:
+        self._session |= fields
+        self.note = urlencode({name: value for name, value in self._session.items() if value})
+        memory.remember(memory.SESSION, self.note)
+
+    def confirm(self) -> None:
+        now = time.monotonic()
+        if now - self._confirmed_at < min(self.interval_s / 2, BUSY_S):
+            self._busy_until = now + 4 * BUSY_S
+        self._confirmed_at = now
+        if self._connection is not None:
+            self.missed.add(Cause.SATURATED_SECONDS, self._connection.acknowledge())
+
+    def newest(self, count: int) -> list[Record]:
+        """See `Previewable`. Uses a temporary session, and takes no messages from a shared subscription."""
+        records = list[Record]()
+        with closing(MqttConnection(self._address, new_client_id(), is_persistent=False)) as connection:
+            connection.connect()
+            for topics in self._filters:
+                connection.subscribe(without_share(topics), self._qos)
+            deadline = time.monotonic() + PREVIEW_S
+            while len(records) < count and (left_s := deadline - time.monotonic()) > 0:
+                records += connection.receive(left_s)
+                connection.acknowledge()
+        return records[:count]
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+
+def _may_share_broker(home: StageHome) -> bool:
+    """Whether the stage of the original home may still use the session that this one has inherited."""
+    return home.placement != "chosen" and not home.has_own_source

@@ -1,0 +1,113 @@
+"""A subscription to an OPC UA server as a source. Implemented in `runtime/source.py`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from functools import partial
+
+from headworks.connectors.declaration import (
+    COMMIT_INTERVAL_S,
+    Connector,
+    FieldProblem,
+    Option,
+    Problem,
+    Scheme,
+    any_text,
+    choice,
+    interval,
+    split_path,
+)
+from headworks.connectors.device_lists import TAGS_MAX
+from headworks.connectors.servers import file_name, server_problem
+from headworks.foundation.durations import duration
+from headworks.model.stages import Address
+
+NAME_CHARS_MAX = 128
+ROW_FIELDS_MAX = 900  # with `sample`
+RESERVED = ("value", "text", "quality", "status", "source_time", "arrival_time", "key", "time", "headers")
+POLICIES = ("Basic256Sha256", "Aes128Sha256RsaOaep", "Aes256Sha256RsaPss")
+NODE_ID = re.compile(
+    r"(?:ns=(?P<index>\d{1,4});|nsu=(?P<uri>[^;]{1,1000});)?"
+    r"(?P<identifier>i=\d{1,9}|i=[0-3]\d{9}|s=.{1,4096}|g=[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
+    r"|b=(?:[\w+/]{4}){0,1000}[\w+/]{2}(?:[\w+/][\w+/=]|==))",
+    re.ASCII,
+)
+_NAME = re.compile(r"\w[\w.-]*")
+_SECURITY = {"certificate", "key", "server_certificate", "policy", "mode"}
+
+
+def _parse(text: str, declared: Collection[str]) -> Address:
+    url, options = split_path(text, declared, "`opc.tcp:`")
+    if not (match := re.fullmatch(r"//([^/]+)(.*)", url, re.DOTALL)):
+        raise ValueError("the address has no host; write opc.tcp://HOST:4840")
+    return Address("opc.tcp", f"opc.tcp://{match[1]}", "", options, match[2])
+
+
+def _check_node_id(value: str) -> Problem | None:
+    hint = "write, for example, `ns=2;s=Tank.Level`, `nsu=URI;i=1001`, or `s=Tank.Level` with the option `namespace`"
+    return None if NODE_ID.fullmatch(value) else Problem("invalid node id", hint)
+
+
+def _check_interval(longest: str, value: str) -> Problem | None:
+    if (problem := interval(value)) or 0.01 <= duration(value) <= duration(longest):
+        return problem
+    return Problem(f"`{value}` is out of range", f"use a duration from 10ms to {longest}")
+
+
+def _validate(address: Address) -> Problem | None:
+    if (given := address.options.keys() & _SECURITY) and not given >= {"certificate", "key", "server_certificate"}:
+        hint = "the client's certificate must be trusted by the server, which exports its own"
+        return Problem("a secure connection needs `certificate`, `key` and `server_certificate`", hint)
+    return server_problem(address._replace(options={}))
+
+
+def _check_fields(address: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
+    if "subtree" in address.options:
+        if fields:
+            yield FieldProblem("", "`subtree` cannot be combined with `fields` or `tags`", "use two stages")
+    elif not fields:
+        hint = "`hw stage try` lists the server's variables; add them as `fields: {level: ns=2;s=Tank.Level}`"
+        yield FieldProblem("", "the stage has no `fields`, so it reads nothing", hint, is_warning=True)
+    if len(fields) > TAGS_MAX:
+        yield FieldProblem("", f"an OPC UA source has at most {TAGS_MAX:,} variables", "use several stages")
+    names = dict[str, str]()
+    for name, text in fields.items():
+        if len(name) > NAME_CHARS_MAX or not _NAME.fullmatch(name):
+            yield FieldProblem(
+                name, "invalid field name", f"use up to {NAME_CHARS_MAX} letters, digits, `_`, `.` and `-`"
+            )
+        elif problem := _check_node_id(text):
+            yield FieldProblem(name, problem.message, problem.hint)
+        elif (first := names.setdefault(text, name)) != name:
+            yield FieldProblem(name, f"`{first}` has the same node id", "list each variable once")
+
+
+SOURCE = Connector(
+    Scheme("opc.tcp", "OPC UA", _parse, extra="opcua"),
+    "headworks.connectors.opcua.runtime.source:OpcUaSource",
+    {
+        "every": Option(
+            partial(_check_interval, "1m"), "The sampling and publishing interval, from `10ms` to `1m`", "`1s`"
+        ),
+        "namespace": Option(any_text, "The namespace URI of node ids without `ns=` or `nsu=`", "namespace 0"),
+        "subtree": Option(_check_node_id, "Read all variables below this node, instead of `fields`"),
+        "sample": Option(
+            partial(_check_interval, "1d"),
+            "Store rows of the latest values at this interval, up to `1d`",
+            "each change",
+        ),
+        "browse": Option(_check_node_id, "The node below which `hw stage try` lists variables", "`Objects`"),
+        "certificate": Option(file_name, "The client's application certificate, in PEM or DER format"),
+        "key": Option(file_name, "Its unencrypted RSA key"),
+        "server_certificate": Option(file_name, "The certificate that the server must present"),
+        "policy": Option(choice("policy", *POLICIES), f"Or `{POLICIES[1]}` or `{POLICIES[2]}`", f"`{POLICIES[0]}`"),
+        "mode": Option(choice("mode", "Sign", "SignAndEncrypt"), "Or `Sign`", "`SignAndEncrypt`"),
+    },
+    _validate,
+    guarantee="samples; an outage is recorded as bad",
+    replayable=False,
+    commit_interval_s=COMMIT_INTERVAL_S,
+    check_fields=_check_fields,
+    preview="headworks.connectors.opcua.runtime.source:preview",
+)

@@ -1,0 +1,1 @@
+"""The part of the OPC UA connector that runs in a stage."""

@@ -1,0 +1,102 @@
+"""Decodes the data changes in OPC UA publish responses (OPC 10000-6, section 5.2).
+
+asyncua builds several objects and a task for each change, which is most of a stage's CPU time. Good numbers and
+booleans are therefore read here. Every other value, and the rest of the response, is left to asyncua.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from functools import lru_cache
+from math import isfinite
+from typing import Any
+
+from asyncua import ua
+from asyncua.client.client import Client
+from asyncua.common.utils import Buffer
+from asyncua.ua.object_ids import ObjectIds
+from asyncua.ua.ua_binary import extensionobject_from_binary, nodeid_from_binary, struct_from_binary
+from asyncua.ua.uaerrors import UaStructParsingError
+from asyncua.ua.uatypes import win_epoch_to_datetime
+
+from headworks.connectors.modbus.fields import float32_text
+from headworks.connectors.opcua.runtime.session import Reading, decode
+
+Change = tuple[int, Reading]  # with the client handle
+_DATA_CHANGE = ua.NodeId(ua.Int32(ObjectIds.DataChangeNotification_Encoding_DefaultBinary))
+_SCALARS = dict(enumerate("?bBhHiIqQfd", 1))  # by variant type
+_FLOAT = 10
+_VALUE, _STATUS, _SOURCE_TIME, _SERVER_TIME, _SOURCE_PICOSECONDS, _SERVER_PICOSECONDS = (1 << bit for bit in range(6))
+_YEAR_1602 = 365 * 86400 * 10**7  # in ticks; an earlier time means "none"
+
+
+def divert_changes(client: Client, on_changes: Callable[[list[Change]], None], on_error: Callable[[], None]) -> None:
+    """Pass the changes of the client's subscription to `on_changes`, a response at a time."""
+    session: Any = client.uaclient.session
+
+    async def publish(acknowledgements: list[ua.SubscriptionAcknowledgement]) -> ua.PublishResponse:
+        request = ua.PublishRequest()
+        request.Parameters.SubscriptionAcknowledgements = acknowledgements
+        data = await session._send_request(request, timeout=0)
+        try:
+            response, changes = parse_response(data)
+            on_changes(changes)
+        except Exception as error:  # asyncua would skip the response silently
+            on_error()
+            raise UaStructParsingError from error
+        return response
+
+    session.publish = publish
+
+
+def parse_response(data: Buffer) -> tuple[ua.PublishResponse, list[Change]]:
+    """The response with empty data change notifications, and their contents."""
+    response, changes = ua.PublishResponse(), list[Change]()
+    nodeid_from_binary(data)
+    response.ResponseHeader = struct_from_binary(ua.ResponseHeader, data)
+    response.Parameters.SubscriptionId, available = struct.unpack("<Ii", data.read(8))
+    data.skip(4 * max(0, available))
+    message: Any = response.Parameters.NotificationMessage
+    response.Parameters.MoreNotifications, message.SequenceNumber, count = struct.unpack("<?I8xi", data.read(17))
+    for _ in range(count):
+        body = data.copy()
+        is_data_change = nodeid_from_binary(body) == _DATA_CHANGE and body.read(1) == b"\x01"
+        if is_data_change and (size_bytes := int.from_bytes(body.read(4), "little", signed=True)) > 0:
+            changes += _changes(bytes(body.read(size_bytes)))
+            data = body
+            notification = ua.DataChangeNotification()
+        elif isinstance(notification := extensionobject_from_binary(data), ua.DataChangeNotification):
+            changes += [(item.ClientHandle, decode(item.Value)) for item in notification.MonitoredItems or ()]
+            notification = ua.DataChangeNotification()
+        message.NotificationData.append(notification)
+    return response, changes
+
+
+def _changes(body: bytes) -> list[Change]:
+    changes, at = list[Change](), 4
+    for _ in range(int.from_bytes(body[:4], "little", signed=True)):
+        if layout := _layout(body[at + 4], variant_type := body[at + 5]):
+            handle, value, status, ticks = layout.unpack_from(body, at)
+            if not status and isfinite(value):
+                source_time = win_epoch_to_datetime(ticks) if ticks and ticks >= _YEAR_1602 else None
+                value = float(float32_text(value)) if variant_type == _FLOAT else value
+                changes.append((handle, Reading(value, "Good", source_time)))
+                at += layout.size
+                continue
+        rest = Buffer(body, at)
+        item = struct_from_binary(ua.MonitoredItemNotification, rest)
+        changes.append((item.ClientHandle, decode(item.Value)))
+        at = len(body) - len(rest)
+    return changes
+
+
+@lru_cache(maxsize=256)
+def _layout(mask: int, variant_type: int) -> struct.Struct | None:
+    """Unpacks the handle, value, status and source time. An absent part is an empty string."""
+    if not mask & _VALUE or mask & (_SOURCE_PICOSECONDS | _SERVER_PICOSECONDS) or variant_type not in _SCALARS:
+        return None
+    status = "I" if mask & _STATUS else "0s"
+    source_time = "q" if mask & _SOURCE_TIME else "0s"
+    server_time = "8x" if mask & _SERVER_TIME else ""
+    return struct.Struct(f"<I2x{_SCALARS[variant_type]}{status}{source_time}{server_time}")

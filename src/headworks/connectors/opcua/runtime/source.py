@@ -1,0 +1,185 @@
+"""An OPC UA subscription as a source: one record per change of a variable, and one live value per variable.
+
+Read next: `subscription.py`, and `rows.py` for the option `sample`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from datetime import datetime
+from typing import Any
+
+import msgspec
+
+from headworks.connectors.device_lists import column_types
+from headworks.connectors.opcua.runtime.rows import SampledRow, sampled_rows
+from headworks.connectors.opcua.runtime.session import BROWSED_NODES_MAX, browse, connected, nodes_of, read
+from headworks.connectors.opcua.runtime.subscription import OpcUaSubscription, Update
+from headworks.connectors.opcua.runtime.variables import Variable, declared_variables, subtree_variables
+from headworks.foundation.durations import duration
+from headworks.model.field_types import FLOAT64, TEXT, FieldType
+from headworks.native import event_loop
+from headworks.records.event_order import ORDER_HEADER
+from headworks.records.typed_records import types_header
+from headworks.stage.devices.background_source import BackgroundSource, first_few
+from headworks.stage.devices.clock_offsets import OFFSET_MS_MAX, ClockOffsets
+from headworks.stage.devices.device_time import ARRIVAL_TYPES, stamp
+from headworks.stage.devices.named_values import publish_values
+from headworks.stage.interface import Preview
+from headworks.stage.missed_input import Cause, PollSchedule
+from headworks.stage.route import Route
+from headworks.streams.log.record_batch import Record
+
+_TYPES = {"value": FLOAT64, "text": TEXT, "quality": TEXT, "status": TEXT, "source_time": FieldType("timestamptz")}
+
+
+class OpcUaSource(BackgroundSource):
+    """See `BackgroundSource`."""
+
+    contents = "changes"
+    recovery_message = "the subscription has recovered"
+
+    def __init__(self, route: Route) -> None:
+        super().__init__(route)
+        self._spec, self._prefix = route.spec, route.stage_name
+        self._sample_s = duration(route.source.options.get("sample", "0s"))
+        variables = declared_variables(route.spec)
+        self._subscription = OpcUaSubscription(
+            self.address, variables, self._on_updates, None if self._sample_s else self._on_server_time
+        )
+        self._server_clock, self._server_offset_ms = ClockOffsets(0.0), 0
+        self._source_clocks = ClockOffsets(self._subscription.delay_s)  # a gateway passes on the times of its devices
+        self._headers = types_header(_TYPES | ARRIVAL_TYPES | column_types([item.columns for item in variables]))
+        if self._sample_s:  # otherwise each record has its unit
+            self.units = {item.name: unit for item in variables if (unit := item.columns.get("unit"))} | self.units
+        self._clock_problems: dict[str, str] = {}  # by variable
+        self._started_at = 0.0
+
+    async def collect(self) -> None:
+        self._started_at = time.time()
+        if self._sample_s:
+            await asyncio.gather(self._subscription.run(), self._sample_rows())
+        else:
+            await self._subscription.run()
+
+    async def _sample_rows(self) -> None:
+        """The first sample waits for the initial values."""
+        subscription, schedule = self._subscription, PollSchedule(self._sample_s)
+        while not (subscription.variables and all(variable.latest for variable in subscription.variables)):
+            await asyncio.sleep(0.05)
+        variables, rows = list[Variable](), list[SampledRow]()
+        while True:
+            if variables is not subscription.variables:
+                variables = subscription.variables
+                rows = sampled_rows(variables, self._prefix)
+            self.count_restart_gap(self._sample_s, len(rows))
+            self.missed.skipped(schedule.advance() * len(rows), self._sample_s)
+            now_ms = time.time_ns() // 1_000_000
+            self.emit([record for row in rows if (record := row.record(now_ms))])
+            await asyncio.sleep(schedule.due_at - time.monotonic())
+
+    def _on_updates(self, updates: list[Update]) -> None:
+        now_ms = time.time_ns() // 1_000_000
+        if not self._sample_s:
+            self._count_missed(updates)
+            self.emit([self._record(update, now_ms) for update in updates])
+        at = now_ms / 1000
+        publish_values(
+            [
+                (f"{self._prefix}.{variable.name}", reading.value, at, reading.quality)
+                for variable, reading, _ in updates
+            ]
+        )
+
+    def _on_server_time(self, server_time: datetime) -> None:
+        """Once the server's clock has been set, earlier changes say nothing about it, and the next may be far off."""
+        server_ms, now_ms = round(server_time.timestamp() * 1000), time.time_ns() // 1_000_000
+        if abs(now_ms - server_ms) <= OFFSET_MS_MAX < abs(self._server_offset_ms):
+            self._source_clocks.clear()
+            self._clock_problems.clear()
+        self._server_offset_ms = now_ms - server_ms
+        self._server_clock.observe(self.address.shown, server_ms, now_ms)
+
+    def _count_missed(self, updates: list[Update]) -> None:
+        """A first value that is newer than the previous run shows that the variable has changed in between."""
+        if overflows := sum([reading.follows_overflow for _, reading, _ in updates]):
+            self.lose(Cause.OVERFLOWS, overflows, "a queue of the server overflowed")
+        for variable, reading, is_change in updates if self.previous_run_at else ():
+            if not (is_change or variable.is_compared) and reading.source_time:
+                variable.is_compared = True
+                if reading.source_time.timestamp() > self.previous_run_at:
+                    self.missed.restarted(1, self._started_at - self.previous_run_at - self.interval_s)
+
+    def _record(self, update: Update, arrival_ms: int) -> Record:
+        """Separate fields keep `value` numeric."""
+        variable, reading, is_change = update
+        value, quality = reading.stored_value, reading.quality
+        is_text = isinstance(value, str)
+        fields: dict[str, Any] = {
+            "value": None if is_text else value,
+            "text": value if is_text else None,
+            "quality": quality,
+            "status": reading.status,
+            "source_time": reading.source_time,
+        }
+        source_time = reading.source_time if is_change and quality != "bad" else None
+        device_ms = round(source_time.timestamp() * 1000) if source_time else arrival_ms
+        time_ms, reason = stamp(fields, device_ms, arrival_ms)
+        if source_time:
+            self._source_clocks.observe(variable.name, device_ms, arrival_ms)
+        if reason:
+            self._clock_problems[variable.name] = reason
+        elif self._clock_problems:
+            self._clock_problems.pop(variable.name, None)
+        fields |= variable.columns
+        headers = self._headers
+        if (order_ms := variable.order.advance(time_ms, arrival_ms, self._subscription.delay_s)) != time_ms:
+            headers += ((ORDER_HEADER, b"%d" % order_ms),)
+        return Record(variable.name.encode(), msgspec.json.encode(fields), headers, time_ms)
+
+    def current_warning(self) -> str:
+        subscription, warnings = self._subscription, []
+        if subscription.problem:
+            return subscription.problem
+        if not (subscription.variables or "subtree" in self.address.options):
+            warnings.append("the stage has no `fields`; `hw stage try` lists the server's variables")
+        bad = [
+            f"{variable.name} ({reading.status})"
+            for variable in subscription.variables
+            if (reading := variable.latest) and reading.value is None and reading.quality == "bad"
+        ]
+        if bad:
+            warnings.append(f"bad readings from {self.address.shown}: {first_few(bad)}")
+        if clock_problems := self._clock_problems.copy():
+            name, reason = min(clock_problems.items())
+            warnings.append(
+                f"the source timestamp of {name} is {reason}, so the arrival time is used; set the server's clock"
+            )
+        if offset := str(self._server_clock) or str(self._source_clocks):
+            warnings.append(offset)
+        return "; ".join(warnings)
+
+    async def read_once(self) -> Preview:
+        """The current values. Without variables, or with the option `browse`, also a table of the server's."""
+        address, variables = self.address, declared_variables(self._spec)
+        async with connected(address) as client:
+            if "subtree" in address.options:
+                variables = await subtree_variables(client, address)
+            readings = await read(client, await nodes_of(client, address, [item.node_id for item in variables]))
+            rows, is_complete = (
+                await browse(client, address) if "browse" in address.options or not variables else ([], True)
+            )
+        now_ms, records = time.time_ns() // 1_000_000, []
+        for variable, reading in zip(variables, readings, strict=True):
+            variable.latest = reading
+            records.append(self._record((variable, reading, False), now_ms))
+        if self._sample_s:
+            records = [record for row in sampled_rows(variables, self._prefix) if (record := row.record(now_ms))]
+        warning = f"only {BROWSED_NODES_MAX:,} nodes were browsed; start lower with the option `browse=NODE_ID`"
+        return Preview(records, rows, "" if is_complete else warning)
+
+
+def preview(source: OpcUaSource, _count: int) -> Preview:
+    """See `OpcUaSource.read_once`."""
+    return event_loop.run(source.read_once())

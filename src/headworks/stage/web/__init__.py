@@ -1,1 +1,0 @@
-"""The HTTP connectors: webhooks, pollers and targets."""
