@@ -9,6 +9,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from headworks import deprecations
+from headworks.connectors.list_formats import HostsFormat, TagsFormat
 from headworks.foundation.durations import duration
 from headworks.model.stages import Address
 
@@ -77,6 +78,8 @@ class Connector(NamedTuple):
     transactional: bool = True  # False for a target whose position is stored in the source topic
     more_extras: Callable[[Address], tuple[str, ...]] = lambda _: ()  # extras that only some addresses need
     check_fields: FieldsCheck | None = None  # if the source reads `fields` itself, in its own syntax
+    hosts: HostsFormat | None = None  # if the source reads a list of devices
+    tags: TagsFormat | None = None  # if its `fields` can come from a list
     preview: str = ""  # `module:function` that replaces `Previewable.newest`; see `stage.interface.Preview`
     variant: tuple[str, Connector] | None = None  # an option, and the connector for addresses that have it
 

@@ -11,7 +11,7 @@ import pytest
 from headworks.config.planning import plan
 from headworks.config.reading.diagnostics import ConfigError
 from headworks.connectors.device_lists import unpack
-from headworks.connectors.modbus.declaration import device_address
+from headworks.connectors.modbus.addresses import device_address
 from headworks.connectors.table import parse_address
 from support.config import loaded_from
 
@@ -97,7 +97,7 @@ ERRORS = [
         "name,node\n" + "".join(f"t{n},s={random.Random(n).randbytes(999).hex()}\n" for n in range(99)),
         "limit is",
     ),
-    (NODES.replace("opc.tcp://plc", "mqtt://hub/#"), "", "requires a Modbus or OPC UA source"),
+    (NODES.replace("opc.tcp://plc", "mqtt://hub/#"), "", "requires a source that reads devices"),
 ]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterator, Mapping
 from contextlib import contextmanager
 from decimal import Decimal
 from typing import Any, NamedTuple
@@ -13,11 +13,9 @@ from typing import Any, NamedTuple
 from headworks.config.building.declared import Declared
 from headworks.config.reading.regular_files import read_regular_file
 from headworks.config.schema.stages import Stage
-from headworks.connectors.device_lists import DEVICE_COLUMNS, DEVICES_MAX, NODE_COLUMNS, TAGS_MAX, Row, further, pack
+from headworks.connectors.device_lists import DEVICES_MAX, TAGS_MAX, Row, further, pack
+from headworks.connectors.list_formats import HostsFormat, ListFormat, TagsFormat, check_other_columns
 from headworks.connectors.lookups import LOOKUPS, parse_lookup
-from headworks.connectors.modbus import declaration as modbus
-from headworks.connectors.modbus import fields as modbus_fields
-from headworks.connectors.opcua import declaration as opcua
 from headworks.connectors.table import SOURCES
 from headworks.errors import Refused
 from headworks.model.stages import Address
@@ -25,25 +23,8 @@ from headworks.model.stages import Address
 FILE_BYTES_MAX = 4 << 20
 PACKED_CHARS_MAX = 110_000
 COLUMNS_MAX, CELL_CHARS_MAX, UNIT_CHARS_MAX = 50, 5000, 32
-_REGISTER_COLUMNS = (
-    "name",
-    "table",
-    "address",
-    "type",
-    "order",
-    "scale",
-    "offset",
-    "null",
-    "sf",
-    "unit",
-    "description",
-)
-_SYNONYMS = {  # of columns that must not silently become fields
-    "hosts": dict.fromkeys(("unitid", "slave", "slave_id", "slaveid", "unit"), "unit_id")
-    | dict.fromkeys(("ip", "ip_address"), "host"),
-    "tags": {"node_id": "node", "nodeid": "node", "factor": "scale"},
-}
-_ENTRY = re.compile(r"(?:(?P<name>[^=]+)=)?(?P<host>[^/]*)(?:/(?P<unit_id>.*))?", re.DOTALL)
+_SYNONYMS = {"hosts": {"ip": "host", "ip_address": "host"}, "tags": {"factor": "scale"}}
+_ENTRY = re.compile(r"(?:(?P<name>[^=]+)=)?(?P<host>[^/]*)(?:/(?P<path>.*))?", re.DOTALL)
 Located = list[tuple[str, Row]]  # rows, each with its file and line
 
 
@@ -70,16 +51,18 @@ def build_units(declared: Declared, settings: Stage, address: Address) -> dict[s
 
 def build_lists(declared: Declared, settings: Stage, address: Address) -> Lists:
     """Reports the first error."""
+    source = SOURCES[address.kind].for_address(address)
     key = "tags"
     try:
-        tags = _tags(declared, settings, address) if settings.tags else []
+        tags = _tags(declared, settings, source.tags) if settings.tags else []
         packed_tags = _packed(tags)
-        column = "register" if address.kind == "modbus" else "node"
-        fields = {row["name"]: row[column] for _, row in tags}
+        fields = {}
+        if source.tags:
+            key = "tags" if settings.tags else "from"
+            source.tags.check(address, settings.fields, [row for _, row in tags])
+            fields = {row["name"]: row[source.tags.definition] for _, row in tags}
         key = "hosts" if settings.hosts else "from"
-        devices = _packed(_devices(declared, settings, address, {*settings.fields, *fields}))
-        if address.kind == "opc.tcp" and "sample" in address.options:
-            _check_sampled([*({"name": name} for name in settings.fields), *(row for _, row in tags)])
+        devices = _packed(_devices(declared, settings, address, source.hosts, {*settings.fields, *fields}))
     except Refused as error:
         declared.refuse((key,), error.message, error.hint)
         return Lists(is_valid=False)
@@ -102,69 +85,60 @@ def _at(origin: str) -> Iterator[None]:
         raise Refused(f"cannot use {origin}: {error.message}", hint=error.hint) from None
 
 
-def _devices(declared: Declared, settings: Stage, address: Address, fields: Collection[str]) -> Located:
+def _devices(
+    declared: Declared, settings: Stage, address: Address, hosts: HostsFormat | None, fields: Collection[str]
+) -> Located:
     if not settings.hosts:
-        if modbus.is_list(address) and "hosts" not in declared.wrong:
+        if hosts and hosts.is_list(address) and "hosts" not in declared.wrong:
             raise Refused("the host `*` requires `hosts`", hint="add `hosts: csv:meters.csv`")
         return []
-    if not modbus.is_list(address):
-        raise Refused("`hosts` requires a Modbus source with the host `*`", hint="write `from: modbus://*/1`")
+    if not hosts:
+        raise Refused("`hosts` requires a source that polls devices", hint="use a stage for each server")
+    if not hosts.is_list(address):
+        raise Refused("`hosts` requires a source with the host `*`", hint=f"write `from: {hosts.example}`")
     entries = [declared.text(entry, "hosts", index) for index, entry in enumerate(settings.hosts)]
     if len(entries) == 1 and re.search(r"(?i)^csv:|\.csv$", entries[0]):
-        rows = _read(declared, "hosts", entries[0], texts=DEVICE_COLUMNS, required=("name", "host"))
+        rows = _read(declared, "hosts", entries[0], hosts)
     else:
-        rows = [(f"`{entry[:80]}`", _entry(entry)) for entry in entries]
+        rows = [(f"`{entry[:80]}`", _entry(entry, hosts)) for entry in entries]
     if len(rows) > DEVICES_MAX:
         raise Refused(f"a stage has at most {DEVICES_MAX:,} devices", hint="use several stages")
-    _check_further(further(rows[0][1], DEVICE_COLUMNS), {*modbus_fields.RESERVED, *fields})
+    check_other_columns(further(rows[0][1], hosts.columns), {*hosts.reserved, *fields})
     _check_names(rows, ())
-    names: dict[modbus.DeviceAddress, str] = {}
+    names: dict[Hashable, str] = {}
     for origin, row in rows:
         with _at(origin):
-            if (first := names.setdefault(modbus.device_address(address, row), row["name"])) != row["name"]:
-                raise Refused(f"`{first}` has the same host, port and `unit_id`", hint="list each device once")
+            if (first := names.setdefault(hosts.locate(address, row), row["name"])) != row["name"]:
+                raise Refused(f"`{first}` has the same {hosts.identity}", hint="list each device once")
     return rows
 
 
-def _entry(text: str) -> Row:
+def _entry(text: str, hosts: HostsFormat) -> Row:
     match = _ENTRY.fullmatch(text)
     assert match, text
-    return match.groupdict() | {"name": match["name"] or text}
+    row = {"name": match["name"] or text, "host": match["host"]}
+    if hosts.path_column:
+        row[hosts.path_column] = match["path"]
+    elif match["path"] is not None:
+        raise Refused(f"`{text[:80]}` is not a valid host and port", hint="write NAME=HOST:PORT")
+    return row
 
 
-def _tags(declared: Declared, settings: Stage, address: Address) -> Located:
-    text = declared.text(settings.tags or "", "tags")
-    if address.kind == "modbus":
-        texts = set(_REGISTER_COLUMNS) - {"scale", "offset"}
-        rows = _read(declared, "tags", text, texts=texts, required=("name", "table", "address"))
-        if ignored := further(rows[0][1], _REGISTER_COLUMNS):
-            message = f"these columns are ignored: {', '.join(ignored)}"
-            declared.warn(("tags",), message, f"the known columns are {', '.join(_REGISTER_COLUMNS)}")
-        rows = [(origin, _register(row)) for origin, row in rows]
-    elif address.kind == "opc.tcp":
-        rows = _read(declared, "tags", text, texts=(*NODE_COLUMNS, "unit", "device"), required=NODE_COLUMNS)
-        columns = further(rows[0][1], NODE_COLUMNS)
-        _check_further(columns, opcua.RESERVED)
-        if "sample" in address.options:
-            _check_further(columns, [row["name"] for _, row in rows])
-        for _, row in rows:
-            if row.get("device"):
-                row["name"] = f"{row['device']}.{row['name']}"
-    else:
-        raise Refused("`tags` requires a Modbus or OPC UA source", hint="to add columns to other records, use `lookup`")
-    _check_names(rows, settings.fields)
-    return rows
-
-
-def _register(row: Row) -> Row:
-    """Translate the columns into the syntax of `fields`."""
-    words = [row["table"].lower(), row["address"], (row.get("type") or "").lower(), (row.get("order") or "").upper()]
-    if row.get("scale") not in (None, 1):
-        words.append(f"* {row['scale']}")
-    if row.get("offset"):
-        words.append(f"+{row['offset']}".replace("+-", "-"))
-    words += [f"{option}={row[option]}" for option in ("null", "sf") if row.get(option)]
-    return {"name": row["name"], "register": " ".join(filter(None, words)), "unit": row.get("unit")}
+def _tags(declared: Declared, settings: Stage, tags: TagsFormat | None) -> Located:
+    if not tags:
+        raise Refused(
+            "`tags` requires a source that reads devices", hint="to add columns to other records, use `lookup`"
+        )
+    rows = _read(declared, "tags", declared.text(settings.tags or "", "tags"), tags)
+    if not tags.keeps_other_columns and (ignored := further(rows[0][1], tags.columns)):
+        message = f"these columns are ignored: {', '.join(ignored)}"
+        declared.warn(("tags",), message, f"the known columns are {', '.join(tags.columns)}")
+    translated = Located()
+    for origin, row in rows:
+        with _at(origin):
+            translated.append((origin, tags.translate(row)))
+    _check_names(translated, settings.fields)
+    return translated
 
 
 def _check_names(rows: Located, fields: Collection[str]) -> None:
@@ -175,27 +149,18 @@ def _check_names(rows: Located, fields: Collection[str]) -> None:
         origins[name] = origin
 
 
-def _check_further(columns: Collection[str], taken: Collection[str]) -> None:
-    if clashes := {name.lower() for name in taken}.intersection(columns):
-        raise Refused(f"the column `{min(clashes)}` has the name of another field", hint="rename the column")
-
-
-def _check_sampled(rows: Sequence[Row]) -> None:
-    if max(Counter(row.get("device") for row in rows).values(), default=0) > opcua.ROW_FIELDS_MAX:
-        hint = "add a column `device` to `tags`, which gives each device its own row"
-        raise Refused(f"a sampled row has at most {opcua.ROW_FIELDS_MAX} variables", hint=hint)
-
-
-def _read(declared: Declared, key: str, text: str, *, texts: Collection[str], required: Sequence[str]) -> Located:
-    """The rows of the file at a `csv:` address. `texts` are the columns that are never numbers."""
+def _read(declared: Declared, key: str, text: str, list_format: ListFormat) -> Located:
+    """The rows of the file at a `csv:` address."""
     from headworks.connectors.csv_files.tables import read_table
 
     address, rows = _file_address(text), Located()
+    texts = set(list_format.columns) - {"scale", "offset"}
+    synonyms = {**_SYNONYMS[key], **list_format.synonyms}
     with _at(address.place):
         content = _content(declared.path(address.place, key))
-        table = read_table(content, address.options, lambda name: _column(key, name) in texts)
-        names = [_column(key, name) for name in table.names]
-        if missing := [name for name in required if name not in names]:
+        table = read_table(content, address.options, lambda name: _column(synonyms, name) in texts)
+        names = [_column(synonyms, name) for name in table.names]
+        if missing := [name for name in list_format.required if name not in names]:
             raise Refused(f"it has no column `{missing[0]}`", hint=f"its columns are {', '.join(names)[:500]}")
         if len(names) > COLUMNS_MAX:
             raise Refused(f"it has more than {COLUMNS_MAX} columns")
@@ -203,7 +168,7 @@ def _read(declared: Declared, key: str, text: str, *, texts: Collection[str], re
             raise Refused(f"two columns stand for `{repeated[0]}`", hint="rename one of them")
         for line, cells in table.rows:
             row = dict(zip(names, map(_plain, cells.values()), strict=True))
-            if empty := [name for name in required if not row[name]]:
+            if empty := [name for name in list_format.required if not row[name]]:
                 raise Refused(f"line {line} has no `{empty[0]}`")
             row["name"] = " ".join(unicodedata.normalize("NFC", row["name"]).split())
             if any(isinstance(cell, str) and len(cell) > CELL_CHARS_MAX for cell in row.values()):
@@ -242,10 +207,10 @@ def _content(path: str) -> bytes:
     return content
 
 
-def _column(key: str, title: str) -> str:
+def _column(synonyms: Mapping[str, str], title: str) -> str:
     """`Unit ID` becomes `unit_id`."""
     name = re.sub(r"\W+", "_", unicodedata.normalize("NFC", title).lower()).strip("_")[:63] or "column"
-    return _SYNONYMS[key].get(name, name)
+    return synonyms.get(name, name)
 
 
 def _plain(cell: Decimal | bool | str | None) -> Any:

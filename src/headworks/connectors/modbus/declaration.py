@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
-from typing import NamedTuple
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote
 
 from headworks.connectors.declaration import (
     COMMIT_INTERVAL_S,
@@ -19,7 +18,7 @@ from headworks.connectors.declaration import (
     interval,
     split_path,
 )
-from headworks.connectors.device_lists import Row
+from headworks.connectors.modbus.addresses import check_integer, is_list, units_of
 from headworks.connectors.modbus.fields import (
     COUNT_MAX,
     FIELDS_MAX,
@@ -29,53 +28,14 @@ from headworks.connectors.modbus.fields import (
     intended_address,
     parse_field,
 )
+from headworks.connectors.modbus.lists import HOSTS, TAGS
 from headworks.connectors.servers import server_problem
-from headworks.errors import Refused
 from headworks.foundation.durations import duration
-from headworks.model.report_limits import value_fault
 from headworks.model.stages import Address
 
 NUMBERS_WARNED = 3  # 40001 to 40003; the readings of SunSpec and SMA devices really have higher addresses
-NAME_CHARS_MAX = 128  # of a device in a list
 _BROADCAST = Problem("unit 0 is the broadcast address of a serial line", "use the device's own address")
-_OCTET = r"(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
-_IPV4 = re.compile(rf"{_OCTET}(\.{_OCTET}){{3}}")  # the resolver would read 010 as octal, and accept a plain number
 _FORMS = "modbus://HOST:502/UNIT or modbus:/dev/ttyUSB0?unit=1"
-
-
-class DeviceAddress(NamedTuple):
-    """Where a device of a list is."""
-
-    host: str
-    port: int
-    unit: int
-
-
-def is_list(address: Address) -> bool:
-    """Whether the host is `*`, which stands for the stage's `hosts`."""
-    return bool(re.match(r"modbus://\*([:/]|$)", address.place))
-
-
-def device_address(address: Address, row: Row) -> DeviceAddress:
-    """Validate a row of `hosts`, and complete it from the stage's address. Raises Refused."""
-    if len(row["name"]) > NAME_CHARS_MAX or value_fault(row["name"], None):
-        hint = f"use up to {NAME_CHARS_MAX} letters, digits, single spaces and any of . : / @ % + = _ -"
-        raise Refused("invalid device name", hint=hint)
-    host = row["host"]
-    if host.count(":") > 1 and "[" not in host:
-        host = f"[{host}]"
-    server = f"{host}:{row['port']}" if row.get("port") else host
-    if re.search(r"[/@?#\s]", server) or server_problem(Address("modbus", f"modbus://{server}", "", {})):
-        raise Refused(f"{server[:80]!r} is not a valid host and port")
-    url = urlsplit(f"//{server}")
-    if re.fullmatch(r"[\d.]+", url.hostname or "") and not _IPV4.fullmatch(url.hostname or ""):
-        hint = "write four numbers without leading zeros; in a spreadsheet, format the column as text"
-        raise Refused(f"{url.hostname} is not a valid IP address", hint=hint)
-    unit = row.get("unit_id") or _units_of(address)
-    if problem := _integer("unit_id", 0, 255, unit):
-        raise Refused(problem.message)
-    default_port = re.match(r"modbus://\*:([0-9]{1,5})", address.place)
-    return DeviceAddress(url.hostname or "", url.port or (int(default_port[1]) if default_port else 502), int(unit))
 
 
 def is_serial(address: Address) -> bool:
@@ -87,13 +47,9 @@ def fields_by_unit(address: Address, fields: Mapping[str, ModbusField]) -> dict[
     """The fields to read from each unit."""
     by_unit = dict[int, dict[str, ModbusField]]()
     for name, field in fields.items():
-        for unit in field.units or map(int, _units_of(address).split(",")):
+        for unit in field.units or map(int, units_of(address).split(",")):
             by_unit.setdefault(unit, {})[name] = field
     return by_unit
-
-
-def _units_of(address: Address) -> str:
-    return address.resource or address.options.get("unit", "1")
 
 
 def _parse(text: str, declared: Collection[str]) -> Address:
@@ -107,13 +63,8 @@ def _parse(text: str, declared: Collection[str]) -> Address:
     raise ValueError(f"invalid Modbus address; write {_FORMS}")
 
 
-def _integer(name: str, low: int, high: int, value: str) -> Problem | None:
-    is_valid = re.fullmatch("[0-9]{1,9}", value) and low <= int(value) <= high
-    return None if is_valid else Problem(f"`{name}` must be an integer from {low} to {high}")
-
-
 def _check_units(value: str) -> Problem | None:
-    return next(filter(None, (_integer("unit", 0, 255, unit) for unit in value.split(","))), None)
+    return next(filter(None, (check_integer("unit", 0, 255, unit) for unit in value.split(","))), None)
 
 
 def _duration(longest: str, value: str) -> Problem | None:
@@ -129,11 +80,11 @@ def _check_name(value: str) -> Problem | None:
 
 def _validate(address: Address) -> Problem | None:
     if is_serial(address):
-        if not all(unit.strip("0") for unit in _units_of(address).split(",")):
+        if not all(unit.strip("0") for unit in units_of(address).split(",")):
             return _BROADCAST
         return None if address.place.isprintable() else Problem("invalid path of a serial port")
     if is_list(address):
-        if "name" in address.options or "," in _units_of(address):
+        if "name" in address.options or "," in units_of(address):
             return Problem("the names and unit ids of a list belong in `hosts`", "write modbus://*/1")
         address = address._replace(place=address.place.replace("*", "host", 1))
     if server_problem(address):
@@ -162,7 +113,7 @@ def _check_fields(address: Address, fields: Mapping[str, str]) -> Iterator[Field
         elif (intended := intended_address(field)) in range(NUMBERS_WARNED) and "0x" not in text:
             hint = f"write `{field.table} {intended}`, or {field.address:#x} if the address is correct"
             yield FieldProblem(name, f"{field.address} looks like a register number, not an address", hint, True)
-    by_unit = {} if _check_units(_units_of(address)) else fields_by_unit(address, parsed)
+    by_unit = {} if _check_units(units_of(address)) else fields_by_unit(address, parsed)
     if len(fields) <= FIELDS_MAX < sum(map(len, by_unit.values())):
         yield FieldProblem("", f"the units have more than {FIELDS_MAX} fields in total", "use several stages")
     for name in fields if len(by_unit) > 1 else ():
@@ -181,10 +132,10 @@ def _field_problem(address: Address, field: ModbusField) -> Problem | None:
 
 
 _SERIAL_OPTIONS = {
-    "baud": Option(partial(_integer, "baud", 50, 4_000_000), "The speed of a serial line", "`9600`"),
+    "baud": Option(partial(check_integer, "baud", 50, 4_000_000), "The speed of a serial line", "`9600`"),
     "parity": Option(choice("parity", "none", "even", "odd"), "`none`, `even` or `odd`", "`none`"),
-    "data_bits": Option(partial(_integer, "data_bits", 7, 8), "7 or 8", "`8`"),
-    "stop_bits": Option(partial(_integer, "stop_bits", 1, 2), "1 or 2", "`1`"),
+    "data_bits": Option(partial(check_integer, "data_bits", 7, 8), "7 or 8", "`8`"),
+    "stop_bits": Option(partial(check_integer, "stop_bits", 1, 2), "1 or 2", "`1`"),
 }
 _OPTIONS = {
     "unit": Option(_check_units, "The unit ids, separated by commas, unless they are in the path", "`1`"),
@@ -199,12 +150,12 @@ _OPTIONS = {
         "swaps the bytes of every register (also for 16-bit types and strings), and `DCBA` does both",
     ),
     "batch": Option(
-        partial(_integer, "batch", 1, 2000),
+        partial(check_integer, "batch", 1, 2000),
         "A lower limit per request, for devices that reject long reads. A field and its `sf` are never split",
         "125 registers, 2,000 bits",
     ),
     "gap": Option(
-        partial(_integer, "gap", 0, 2000),
+        partial(check_integer, "gap", 0, 2000),
         "How many unused addresses a request may span. Use `0` if reading a register has side effects",
         f"`{GAP}`",
     ),
@@ -220,5 +171,7 @@ SOURCE = Connector(
     commit_interval_s=COMMIT_INTERVAL_S,
     more_extras=lambda address: ("serial",) if is_serial(address) else (),
     check_fields=_check_fields,
+    hosts=HOSTS,
+    tags=TAGS,
     preview="headworks.connectors.modbus.runtime.source:preview",
 )

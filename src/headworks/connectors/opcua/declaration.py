@@ -19,13 +19,12 @@ from headworks.connectors.declaration import (
     split_path,
 )
 from headworks.connectors.device_lists import TAGS_MAX
+from headworks.connectors.opcua.lists import TAGS
 from headworks.connectors.servers import file_name, server_problem
 from headworks.foundation.durations import duration
 from headworks.model.stages import Address
 
 NAME_CHARS_MAX = 128
-ROW_FIELDS_MAX = 900  # with `sample`
-RESERVED = ("value", "text", "quality", "status", "source_time", "arrival_time", "key", "time", "headers")
 POLICIES = ("Basic256Sha256", "Aes128Sha256RsaOaep", "Aes256Sha256RsaPss")
 NODE_ID = re.compile(
     r"(?:ns=(?P<index>\d{1,4});|nsu=(?P<uri>[^;]{1,1000});)?"
@@ -109,5 +108,6 @@ SOURCE = Connector(
     replayable=False,
     commit_interval_s=COMMIT_INTERVAL_S,
     check_fields=_check_fields,
+    tags=TAGS,
     preview="headworks.connectors.opcua.runtime.source:preview",
 )

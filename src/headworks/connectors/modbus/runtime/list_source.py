@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from headworks.connectors.device_lists import DEVICE_COLUMNS, Row, column_types, further, unpack
-from headworks.connectors.modbus.declaration import device_address
+from headworks.connectors.modbus.addresses import device_address
 from headworks.connectors.modbus.fields import ModbusField
 from headworks.connectors.modbus.runtime.connection import NoConnection
 from headworks.connectors.modbus.runtime.host import ModbusHost

@@ -10,7 +10,8 @@ from dataclasses import dataclass, field
 from asyncua.client.client import Client
 
 from headworks.connectors.device_lists import NODE_COLUMNS, TAGS_MAX, Row, further, unpack
-from headworks.connectors.opcua.declaration import NAME_CHARS_MAX, ROW_FIELDS_MAX
+from headworks.connectors.opcua.declaration import NAME_CHARS_MAX
+from headworks.connectors.opcua.lists import ROW_FIELDS_MAX
 from headworks.connectors.opcua.runtime.session import Reading, node_id_text, walk
 from headworks.model.stages import Address, StageSpec
 from headworks.stage.devices.device_time import KeyOrder

@@ -1,0 +1,47 @@
+"""The columns of a list of OPC UA variables. Pure. Read next: `runtime/variables.py`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+
+from headworks.connectors.device_lists import NODE_COLUMNS, Row, further
+from headworks.connectors.list_formats import TagsFormat, check_other_columns
+from headworks.errors import Refused
+from headworks.model.stages import Address
+
+ROW_FIELDS_MAX = 900  # with `sample`
+RESERVED = ("value", "text", "quality", "status", "source_time", "arrival_time", "key", "time", "headers")
+
+
+def _variable(row: Row) -> Row:
+    return row | {"name": f"{row['device']}.{row['name']}"} if row.get("device") else row
+
+
+def _check(address: Address, fields: Collection[str], rows: Sequence[Row]) -> None:
+    columns = further(rows[0], NODE_COLUMNS) if rows else {}
+    check_other_columns(columns, RESERVED)
+    if "sample" not in address.options:
+        return
+    check_other_columns(columns, [_name_in_device(row) for row in rows])
+    counts = Counter(row.get("device") for row in rows)
+    counts[None] += len(fields)
+    if max(counts.values()) > ROW_FIELDS_MAX:
+        hint = "add a column `device` to `tags`, which gives each device its own row"
+        raise Refused(f"a sampled row has at most {ROW_FIELDS_MAX} variables", hint=hint)
+
+
+def _name_in_device(row: Row) -> str:
+    name: str = row["name"]
+    return name.removeprefix(f"{row['device']}.") if row.get("device") else name
+
+
+TAGS = TagsFormat(
+    columns=(*NODE_COLUMNS, "unit", "device"),
+    required=NODE_COLUMNS,
+    synonyms={"node_id": "node", "nodeid": "node"},
+    translate=_variable,
+    definition="node",
+    keeps_other_columns=True,
+    check=_check,
+)
