@@ -24,7 +24,7 @@ import pyarrow.parquet as pq
 from headworks.stage.archives.file_names import DAY_MS
 from headworks.stage.archives.lineage import POSITIONS
 from headworks.stage.archives.merging import Merge
-from headworks.stage.archives.parquet import GROUP_RECORDS_MAX
+from headworks.stage.archives.original_files import GROUP_RECORDS_MAX
 from headworks.stage.archives.parquet_columns import TIME
 from headworks.stage.archives.rewrite import Rewrite
 from headworks.stage.archives.storage import DirectoryStorage

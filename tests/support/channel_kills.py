@@ -9,7 +9,7 @@ process, rotating through nodes and stages, without waiting for the chain to cat
 transaction through the victim has written its first records, as seen by a read-uncommitted consumer or in PostgreSQL's
 lock table. If those records are written again later, the kill aborted the transaction.
 
-Used by tests/faults/stages/test_links.py and benchmarks/channel_kills.py.
+Used by tests/connectors/kafka/test_links.py and benchmarks/channel_kills.py.
 """
 
 from __future__ import annotations

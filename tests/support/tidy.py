@@ -33,7 +33,7 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
         "src/headworks/records/sql/statements.py",
         "src/headworks/records/sql/window_query.py",
         "src/headworks/records/sql/functions.py",
-        "src/headworks/stage/databases/sqlite",
+        "src/headworks/connectors/sqlite/runtime/",
         "src/headworks/stage/windowing/window_buffer.py",
     ),
     "asyncua": ("examples/", "src/headworks/connectors/opcua/runtime/"),
@@ -44,8 +44,7 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
     ),
     "psycopg": (
         "src/headworks/store/postgres",
-        "src/headworks/stage/capture/postgresql",
-        "src/headworks/stage/databases/postgresql",
+        "src/headworks/connectors/postgresql/runtime/",
         "src/headworks/host/queries/database.py",
     ),
     "asyncpg": "src/headworks/store/postgres",

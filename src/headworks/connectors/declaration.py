@@ -62,6 +62,7 @@ class Scheme(NamedTuple):
     aliases: tuple[str, ...] = ()
     slots: str = ""  # `module:function` that returns the `SlotStore` of a target; see `stage/positions/`
     locate: str = ""  # `module:function` that returns the `Location` of a source that is not a topic
+    lookup: str = ""  # `module:function` that returns a `LookupSource`; see `stage/transforms/lookup_sources.py`
 
 
 class Connector(NamedTuple):
@@ -81,6 +82,8 @@ class Connector(NamedTuple):
     hosts: HostsFormat | None = None  # if the source reads a list of devices
     tags: TagsFormat | None = None  # if its `fields` can come from a list
     preview: str = ""  # `module:function` that replaces `Previewable.newest`; see `stage.interface.Preview`
+    recompute: str = ""  # `module:function` that returns the `RangeTarget` of a route; see `stage/recompute/`
+    archive: str = ""  # `module:function` that opens the files of a target for reading; see `operations/archives.py`
     variant: tuple[str, Connector] | None = None  # an option, and the connector for addresses that have it
 
     def for_address(self, address: Address) -> Connector:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from headworks.connectors.databases import POSTGRESQL, SQLITE
 from headworks.connectors.declaration import (
     Connector,
     Problem,
@@ -15,7 +14,8 @@ from headworks.connectors.declaration import (
     interval,
     split_path,
 )
-from headworks.connectors.topics import TOPIC
+from headworks.connectors.kafka.declaration import TOPIC
+from headworks.connectors.table import SCHEMES
 from headworks.model.stages import Address
 
 DEFAULT_EVERY = "10s"
@@ -43,8 +43,7 @@ _MODULE = "headworks.stage.transforms.lookup_sources"
 LOOKUPS = {
     "topic": Connector(TOPIC, f"{_MODULE}:TopicLookup", _OPTIONS),
     "csv": Connector(Scheme("csv", "a CSV file", _parse_csv), f"{_MODULE}:CsvLookup", _OPTIONS | _CSV_OPTIONS),
-    "postgresql": Connector(POSTGRESQL, f"{_MODULE}:TableLookup", _OPTIONS),
-    "sqlite": Connector(SQLITE, f"{_MODULE}:TableLookup", _OPTIONS),
+    **{scheme.name: Connector(scheme, scheme.lookup, _OPTIONS) for scheme in SCHEMES.values() if scheme.lookup},
 }
 
 
@@ -58,4 +57,5 @@ def parse_lookup(text: str) -> Address:
     for connector in LOOKUPS.values():
         if connector.scheme != TOPIC and prefix in (connector.scheme.name, *connector.scheme.aliases):
             return connector.scheme.parse(rest, connector.options)
-    raise ValueError(f"`{prefix}:` cannot be a lookup; use a topic name, csv:, service:, postgresql: or sqlite:")
+    *others, last = (f"{name}:" for name, scheme in SCHEMES.items() if scheme.lookup)
+    raise ValueError(f"`{prefix}:` cannot be a lookup; use a topic name, csv:, service:, {', '.join(others)} or {last}")

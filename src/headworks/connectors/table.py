@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 
-from headworks.connectors import parquet, s3, table_sources, table_targets, topics
 from headworks.connectors.declaration import (
     Connector,
     Scheme,
@@ -14,9 +13,13 @@ from headworks.connectors.declaration import (
     split_path,
 )
 from headworks.connectors.http import declaration as http
+from headworks.connectors.kafka import declaration as topics
 from headworks.connectors.modbus import declaration as modbus
 from headworks.connectors.mqtt import declaration as mqtt
 from headworks.connectors.opcua import declaration as opcua
+from headworks.connectors.parquet import declaration as parquet
+from headworks.connectors.postgresql import declaration as postgresql
+from headworks.connectors.sqlite import declaration as sqlite
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
 from headworks.model.stages import SHARED, Address, StageSpec, shared_name
@@ -25,7 +28,8 @@ SOURCES = {
     source.scheme.name: source
     for source in (
         *topics.SOURCES,
-        *table_sources.SOURCES,
+        *postgresql.SOURCES,
+        *sqlite.SOURCES,
         *mqtt.SOURCES,
         modbus.SOURCE,
         opcua.SOURCE,
@@ -35,11 +39,19 @@ SOURCES = {
 }
 _DECLARED_TARGETS = {
     target.scheme.name: target
-    for target in (*topics.TARGETS, *table_targets.TARGETS, parquet.TARGET, s3.TARGET, *http.TARGETS, *mqtt.TARGETS)
+    for target in (
+        *topics.TARGETS,
+        *postgresql.TARGETS,
+        *sqlite.TARGETS,
+        *parquet.TARGETS,
+        *http.TARGETS,
+        *mqtt.TARGETS,
+    )
 }
 TARGETS = {  # all targets take `every`
     name: target._replace(options={"every": interval, **target.options}) for name, target in _DECLARED_TARGETS.items()
 }
+SCHEMES = {name: connector.scheme for name, connector in (SOURCES | TARGETS).items()}
 _SCHEMES = [connector.scheme for connector in (SOURCES | TARGETS).values() if connector.scheme != topics.TOPIC]
 _PREFIX = re.compile(r"([a-z]+|s3|opc\.tcp):(.*)", re.ASCII | re.DOTALL)
 

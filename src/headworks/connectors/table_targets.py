@@ -1,10 +1,10 @@
-"""PostgreSQL and SQLite tables as targets. Implemented in `stage/databases/tables.py`."""
+"""The options that all table targets share. Implemented in `stage/databases/tables.py`."""
 
 from __future__ import annotations
 
-from headworks.connectors.databases import POSTGRESQL, SQLITE, TABLES
-from headworks.connectors.declaration import Connector, Problem, any_text, choice
+from headworks.connectors.declaration import Problem, any_text, choice
 from headworks.connectors.retention import check_retention
+from headworks.connectors.table_sources import TABLES
 from headworks.model.stages import Address
 
 FROM_SOURCE = "*"  # in `table` and `upsert`: as in the captured source
@@ -39,15 +39,8 @@ def _check_upsert(option: str) -> Problem | None:
     return Problem("`upsert` must list each key column once", "write `upsert=id` or `upsert=shop,id`")
 
 
-def _check_epoch(option: str) -> Problem | None:
-    for unit in epoch_units(option).values():
-        if unit not in NANOSECONDS:
-            hint = f"write `epoch=UNIT` or `epoch=COLUMN:UNIT` with one of {', '.join(NANOSECONDS)}"
-            return Problem(f"`{unit}` is not a time unit", hint)
-    return None
-
-
-def _validate(address: Address) -> Problem | None:
+def validate(address: Address) -> Problem | None:
+    """Reject options that contradict each other."""
     options = address.options
     if TABLES in options:
         return Problem(f"`{TABLES}` is an option of change capture", "write `table=*` in the target")
@@ -64,18 +57,9 @@ def _validate(address: Address) -> Problem | None:
     return None
 
 
-_OPTIONS = {
+OPTIONS = {
     "upsert": _check_upsert,
     "truncate": choice("truncate", "true", "false"),
     "from_table": any_text,
     "retention": check_retention,
 }
-TARGETS = (
-    Connector(
-        POSTGRESQL,
-        "headworks.stage.databases.postgresql_writer:create_target",
-        {**_OPTIONS, "epoch": _check_epoch},
-        _validate,
-    ),
-    Connector(SQLITE, "headworks.stage.databases.sqlite_writer:create_target", _OPTIONS, _validate),
-)

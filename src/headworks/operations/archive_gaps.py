@@ -16,7 +16,7 @@ from headworks.operations.topics.chunks import OffsetRanges, chunks_in
 from headworks.stage.archives.file_index import TIME_MIN, FileIndex, unreadable
 from headworks.stage.archives.file_names import RECOMPUTED, day_of, day_period, stage_names
 from headworks.stage.archives.lineage import Ends, FileGap, Lineage, date_counts, ends_of, lineage_path, read_lineage
-from headworks.stage.archives.parquet import Head
+from headworks.stage.archives.original_files import Head
 from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
 from headworks.stage.kafka.notes import topic_id
 from headworks.streams.client.interface import KafkaClient

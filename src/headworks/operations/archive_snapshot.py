@@ -18,7 +18,7 @@ from headworks.stage.archives.expiry_mark import expired_before_ms
 from headworks.stage.archives.file_index import TIME_MIN, FileIndex, Summary, may_have_keys
 from headworks.stage.archives.file_names import day_of
 from headworks.stage.archives.maintenance import same_writers
-from headworks.stage.archives.parquet import Head, file_prefix
+from headworks.stage.archives.original_files import Head, file_prefix
 from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
 from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.kafka.notes import topic_id

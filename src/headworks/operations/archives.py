@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -21,7 +22,7 @@ from headworks.streams.client.interface import KafkaClient
 
 if TYPE_CHECKING:  # these need an extra
     from headworks.operations.archive_snapshot import ArchiveSnapshot
-    from headworks.stage.archives.parquet import Head
+    from headworks.stage.archives.original_files import Head
     from headworks.stage.archives.storage import Storage
 
 
@@ -55,7 +56,7 @@ class ParquetArchive:
             message = f"cannot read {self._target.shown}: the extra `{extra}` is not installed"
             raise Refused(message, hint=install_command(extra))
         from headworks.stage.archives.origin import stage_origin
-        from headworks.stage.archives.parquet import file_prefix
+        from headworks.stage.archives.original_files import file_prefix
 
         self._origin = stage_origin(stage)
         self._prefix = file_prefix(group_of(stage.position_name(*split_app(unit.full_name)), self._target))
@@ -91,21 +92,8 @@ class ParquetArchive:
 
     def _open(self) -> tuple[Storage, Callable[[str], Head]]:
         """The storage, and a function that reads the latest commit of a writer."""
-        target, prefix = self._target, self._prefix
-        if target.kind != "s3":
-            from headworks.stage.archives.parquet import ParquetTarget
-            from headworks.stage.archives.storage import DirectoryStorage
-
-            root = Path(self._directory, target.place).resolve(strict=True)
-            return DirectoryStorage(root, prefix), lambda writer: ParquetTarget(str(root), prefix + writer).head()
-        from headworks.stage.archives.bucket import Bucket
-        from headworks.stage.archives.parquet_s3 import S3Target
-        from headworks.stage.archives.s3_storage import BucketStorage
-
-        if "ca" in target.options:
-            target = target._replace(options=target.options | {"ca": str(Path(self._directory, target.options["ca"]))})
-        bucket = Bucket(target)
-        return BucketStorage(bucket, prefix), lambda writer: S3Target(bucket, prefix + writer).head()
+        storage, head_of = resolve_name(TARGETS[self._target.kind].archive)(self._target, self._directory, self._prefix)
+        return storage, head_of
 
 
 def _targets(stage: StageSpec, kind: str) -> list[Address]:

@@ -12,8 +12,8 @@
     rules/          alert rules
     positions/      which of the positions in a target belong to a stage
     kafka/          topics, and live insertion, removal and reordering of stages
-    databases/      PostgreSQL and SQLite tables
-    capture/        PostgreSQL change data capture
+    databases/      what the connectors of all databases share
+    capture/        captured changes in transforms
     devices/        what the sources of all device protocols share
     archives/       Parquet files
 

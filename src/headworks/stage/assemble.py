@@ -14,8 +14,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
 from headworks.connectors.declaration import Connector
+from headworks.connectors.kafka.declaration import UPLINK_CODEC
 from headworks.connectors.table import SOURCES, TARGETS, parse_address, write_interval_s
-from headworks.connectors.topics import UPLINK_CODEC
 from headworks.errors import Refused
 from headworks.extras import install_command
 from headworks.model.device_values import stage_zone

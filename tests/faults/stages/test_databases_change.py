@@ -10,8 +10,8 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from headworks.connectors.postgresql.runtime.database import PostgresqlDatabase
 from headworks.errors import Conflict
-from headworks.stage.databases.postgresql import PostgresqlDatabase
 from headworks.stage.databases.tables import TableTarget
 from headworks.stage.interface import Position
 from headworks.streams.log.record_batch import Record

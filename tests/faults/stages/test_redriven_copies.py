@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pyarrow.parquet as pq
 import pytest
 
+from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.foundation.redact import Redactor
 from headworks.model.stages import StageSpec
 from headworks.operations.archive_snapshot import ArchiveSnapshot
@@ -23,7 +24,7 @@ from headworks.operations.query.tables import TableCatalog
 from headworks.operations.topics.chunks import offset_ranges
 from headworks.operations.topics.records import newest_records
 from headworks.operations.topics.redrive import RedriveOptions, redrive_records
-from headworks.stage.archives.parquet import ParquetTarget, file_prefix
+from headworks.stage.archives.original_files import file_prefix
 from headworks.stage.archives.storage import DirectoryStorage
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.recompute.topic_snapshot import TopicSnapshot

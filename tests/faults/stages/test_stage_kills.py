@@ -19,10 +19,10 @@ import psycopg
 import pyarrow.parquet as pq
 import pytest
 
+from headworks.connectors.postgresql.runtime import database as postgresql_driver
+from headworks.connectors.sqlite.runtime import database as sqlite_driver
 from headworks.errors import Conflict, Unavailable
 from headworks.model.stages import StageSpec
-from headworks.stage.databases import postgresql as postgresql_driver
-from headworks.stage.databases import sqlite as sqlite_driver
 from headworks.stage.interface import Position
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record

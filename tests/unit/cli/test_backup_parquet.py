@@ -11,11 +11,11 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
+from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.operations.backup.archive import Archive
 from headworks.operations.backup.exclusions import Exclusions
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.user_files import UserFiles
-from headworks.stage.archives.parquet import ParquetTarget
 from headworks.stage.interface import Position
 from headworks.streams.log.record_batch import Record
 

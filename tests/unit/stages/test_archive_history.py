@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from headworks.connectors.parquet.runtime.target import ParquetTarget, create_target
 from headworks.model.stages import StageSpec
 from headworks.operations import archive_overlap
 from headworks.operations.archive_snapshot import ArchiveSnapshot
@@ -25,7 +26,6 @@ from headworks.operations.topics.chunks import chunks_in
 from headworks.stage.archives import maintenance
 from headworks.stage.archives.file_names import DAY_MS, day_of
 from headworks.stage.archives.merging import Merge
-from headworks.stage.archives.parquet import ParquetTarget, create_target
 from headworks.stage.archives.parquet_columns import Columns
 from headworks.stage.archives.storage import DirectoryStorage
 from headworks.stage.interface import Position

@@ -16,7 +16,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from headworks.connectors.parquet import is_archive_scratch
+from headworks.connectors.archive_files import is_archive_scratch
+from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.errors import Corrupt, Unavailable
 from headworks.foundation.file_locks import locked
 from headworks.foundation.timeline import Sample, advance
@@ -26,7 +27,6 @@ from headworks.stage.archives.file_index import FileIndex
 from headworks.stage.archives.file_names import DAY_MS, day_of
 from headworks.stage.archives.lineage import lineage_path, read_lineage
 from headworks.stage.archives.maintenance import Maintenance, expired_files, next_merge
-from headworks.stage.archives.parquet import ParquetTarget
 from headworks.stage.archives.rewrite import Rewrite
 from headworks.stage.archives.storage import DirectoryStorage
 from headworks.stage.interface import Position

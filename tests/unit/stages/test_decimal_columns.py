@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from headworks.connectors.postgresql.runtime.values import DOUBLE, PostgresqlValues
+from headworks.connectors.sqlite.runtime.values import SqliteValues
 from headworks.model.field_types import FLOAT64, FieldType
 from headworks.stage.databases.column_values import Binding, Inexact, TableColumn
-from headworks.stage.databases.postgresql_values import DOUBLE, PostgresqlValues
-from headworks.stage.databases.sqlite_values import SqliteValues
 
 DECIMAL, DIGITS = FieldType("decimal"), "0.032933265291584413"
 

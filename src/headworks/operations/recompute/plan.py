@@ -10,14 +10,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from headworks.connectors.table import SOURCES, parse_address, shown_address
+from headworks.connectors.table import SOURCES, TARGETS, parse_address, shown_address
 from headworks.errors import NotFound, Refused
 from headworks.model.stage_graph import downstream, reachable
 from headworks.model.stages import StageSpec, without_topic_options
 from headworks.records.sql.state import LAST_OUTPUT
 from headworks.records.sql.statements import state_references
 from headworks.stage.recompute.messages import Job, Uncorrected
-from headworks.stage.recompute.range_target import CONSTRUCTORS
 from headworks.stage.recompute.ranges import keeps_time
 
 _IMMUTABLE = "topics are immutable, so other readers keep the old results"
@@ -90,7 +89,7 @@ def _job_of(name: str, spec: StageSpec, later: Collection[Job], selected: Collec
 
 
 def _is_correctable(target: str) -> bool:
-    return parse_address(target).kind in CONSTRUCTORS
+    return bool(TARGETS[parse_address(target).kind].recompute)
 
 
 def _reason(target: str) -> str:

@@ -1,7 +1,6 @@
-"""Parquet files as targets, in a directory or an S3 bucket.
+"""Parquet files in a directory or an S3 bucket. The targets that write them are in `headworks/connectors/parquet/`.
 
-parquet.py       writes the records as they arrive; `parquet_s3.py` does so for a bucket
-file_names.py    the names of a stage's files
+file_names.py    the names of a stage's files; `original_files.py` has their contents
 storage.py       lists and opens them; `s3_storage.py` does so for a bucket
 file_index.py    the time range, keys and columns of each file
 origin.py        the topic that a file is a copy of

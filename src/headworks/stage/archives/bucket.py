@@ -19,7 +19,7 @@ from urllib.parse import unquote
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 from obstore.store import S3Store
 
-from headworks.connectors.s3 import LOCATION
+from headworks.connectors.parquet.s3 import LOCATION
 from headworks.errors import Conflict, Unavailable
 from headworks.foundation.durations import backoff_s
 from headworks.foundation.outbound import Outbound

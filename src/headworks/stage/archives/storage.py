@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol
 
 import pyarrow.parquet as pq
 
-from headworks.connectors.parquet import ARCHIVE_INDEX
+from headworks.connectors.archive_files import ARCHIVE_INDEX
 from headworks.foundation import files
 from headworks.foundation.file_locks import locked
 from headworks.stage.archives.file_names import FileName, stage_names, tags_after

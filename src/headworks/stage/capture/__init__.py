@@ -1,1 +1,1 @@
-"""Change data capture from PostgreSQL's logical replication."""
+"""Carries captured changes through transforms. The capture itself is in `headworks/connectors/postgresql/`."""

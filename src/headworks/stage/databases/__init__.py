@@ -1,1 +1,1 @@
-"""Tables as sources (`table_source.py`) and targets (`tables.py`), in PostgreSQL and SQLite."""
+"""Tables as sources (`table_source.py`) and targets (`tables.py`). Each connector supplies its dialect."""

@@ -3,7 +3,7 @@
 Values are decoded JSON with each fraction as a Decimal, or bytes. A conversion returns the value for the driver, or
 raises Refused if the column would change it.
 
-Read next: `postgresql_values.py` and `sqlite_values.py`.
+Read next: `connectors/postgresql/runtime/values.py`.
 """
 
 from __future__ import annotations

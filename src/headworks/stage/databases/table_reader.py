@@ -1,6 +1,6 @@
 """The queries of a table source, and the interface that each database implements for them.
 
-Read next: `postgresql_reader.py`, `sqlite_reader.py`.
+Read next: `connectors/postgresql/runtime/reader.py`.
 """
 
 from __future__ import annotations

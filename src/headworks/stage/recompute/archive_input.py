@@ -35,7 +35,7 @@ from headworks.stage.archives.external_sort import sorted_tables
 from headworks.stage.archives.file_names import stage_names
 from headworks.stage.archives.lineage import lineage_path, read_lineage
 from headworks.stage.archives.origin import NO_TOPIC
-from headworks.stage.archives.parquet import file_prefix
+from headworks.stage.archives.original_files import file_prefix
 from headworks.stage.archives.parquet_columns import field_type_of
 from headworks.stage.archives.rewrite import Rewrite
 from headworks.stage.recompute import archive_range

@@ -14,10 +14,12 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import count
 from pathlib import Path
+from pkgutil import resolve_name
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from headworks.connectors.table import TARGETS
 from headworks.errors import Corrupt, Refused, Unavailable
 from headworks.foundation import files
 from headworks.foundation.file_locks import locked
@@ -26,11 +28,11 @@ from headworks.stage.archives.file_names import RECOMPUTED, FileName, stage_name
 from headworks.stage.archives.lineage import lineage_path, read_lineage
 from headworks.stage.archives.merging import merged_writer
 from headworks.stage.archives.origin import ORIGIN, stage_origin
-from headworks.stage.archives.parquet import BYTES_MAX, RECORDS_MAX, RecordBuffer, file_prefix
+from headworks.stage.archives.original_files import BYTES_MAX, RECORDS_MAX, RecordBuffer, file_prefix
 from headworks.stage.archives.parquet_columns import TIME, Columns
 from headworks.stage.archives.rewrite import Rewrite
 from headworks.stage.archives.storage import DirectoryStorage
-from headworks.stage.positions.parquet_slots import ParquetSlots
+from headworks.stage.positions.claims import SlotStore
 from headworks.stage.recompute.messages import Replacement, StepRequest
 from headworks.stage.recompute.ranges import NEVER_MS, TimeCounts, TimeRange
 from headworks.stage.route import Route
@@ -47,7 +49,7 @@ class ArchiveRange:
         self._staged = self._rewrite.staged
 
     def open(self) -> str:
-        slots = ParquetSlots(self._route)
+        slots: SlotStore = resolve_name(TARGETS[self._route.target.kind].scheme.slots)(self._route)
         if not slots.open_existing():
             return "the directory does not exist"
         if any(slots.read(key).claim.first_key != self._route.target_group for key in slots.list_keys()):

@@ -6,16 +6,11 @@ from collections.abc import Callable, Iterable
 from pkgutil import resolve_name
 from typing import Protocol, cast
 
+from headworks.connectors.table import TARGETS
 from headworks.stage.recompute.messages import Replacement, StepRequest
 from headworks.stage.recompute.ranges import TimeCounts, TimeRange
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
-
-CONSTRUCTORS = {  # by kind of address; imported on first use, because the drivers are extras
-    "sqlite": "headworks.stage.recompute.table_range:sqlite_range",
-    "postgresql": "headworks.stage.recompute.table_range:postgresql_range",
-    "parquet": "headworks.stage.recompute.archive_range:ArchiveRange",
-}
 
 
 class RangeTarget(Protocol):
@@ -36,4 +31,4 @@ class RangeTarget(Protocol):
 
 def range_target_of(route: Route) -> RangeTarget:
     """Create the target of a route, without connecting."""
-    return cast(RangeTarget, resolve_name(CONSTRUCTORS[route.target.kind])(route))
+    return cast(RangeTarget, resolve_name(TARGETS[route.target.kind].recompute)(route))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from typing import Any
 
@@ -11,7 +11,6 @@ from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
 from headworks.records.captured_changes import table_of
 from headworks.stage.databases.database import table_name
-from headworks.stage.databases.sqlite_writer import SqliteWriter
 from headworks.stage.databases.table_positions import POSITIONS, TablePositions
 from headworks.stage.databases.table_rows import RowMapper
 from headworks.stage.databases.table_schema import TableSchema
@@ -23,23 +22,15 @@ from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 
 REJECTED_MAX = 1000  # each costs several statements while the table is locked
-_SECONDS = 'cast(round("time" * 1000) as bigint)'
-_TIMESTAMP = 'cast(round(extract(epoch from "time") * 1000) as bigint)'
-_MILLISECONDS = {  # the column types that hold a record's time exactly, and the SQL that returns it
-    "sqlite": dict.fromkeys(("", "real", "double", "float", "numeric", "integer", "timestamp", "datetime"), _SECONDS),
-    "postgresql": {
-        "timestamp with time zone": _TIMESTAMP,
-        "timestamp without time zone": _TIMESTAMP,
-        "double precision": _SECONDS,
-        "numeric": _SECONDS,
-    },
-}
+FROM_SECONDS = 'cast(round("time" * 1000) as bigint)'
 
 
 class TableRange:
     """`RangeTarget` for a table."""
 
-    def __init__(self, database: TableWriter, route: Route) -> None:
+    def __init__(self, database: TableWriter, route: Route, milliseconds: Mapping[str, str]) -> None:
+        """`milliseconds` has the column types that hold a record's time exactly, and the SQL that returns it."""
+        self._milliseconds = milliseconds
         self._database, self._route = database, route
         self._name = table_name(database, route.target.name)
         self._schema = TableSchema(database, route.target.name, TablePositions(database, route))
@@ -105,7 +96,7 @@ class TableRange:
 
     def _time_ms(self) -> str:
         column = self._schema.table.columns.get("time")
-        return _MILLISECONDS[self._route.target.kind].get(column.type, "") if column else ""
+        return self._milliseconds.get(column.type, "") if column else ""
 
     def _where(self, period: TimeRange) -> tuple[str, list[Any]]:
         convert, mark = self._database.types.time_conversion(self._schema.table.columns["time"]), self._database.mark
@@ -155,15 +146,3 @@ class TableRange:
 
     def _refusal(self, reason: str, hint: str) -> Refused:
         return Refused(f"cannot replace rows of {self._route.target.shown}: {reason}", hint=hint)
-
-
-def sqlite_range(route: Route) -> TableRange:
-    """The constructor for SQLite."""
-    return TableRange(SqliteWriter(route.target.place), route)
-
-
-def postgresql_range(route: Route) -> TableRange:
-    """The constructor for PostgreSQL."""
-    from headworks.stage.databases.postgresql_writer import PostgresqlWriter
-
-    return TableRange(PostgresqlWriter(route.target.place), route)

@@ -19,7 +19,6 @@ from headworks.records.sql.rows import plain_value, text_or_bytes
 from headworks.records.sql.statements import ALONE, columns_of
 from headworks.records.truncation import is_marker
 from headworks.records.typed_records import declared_types, decode_exact, decode_fields, encode_exact
-from headworks.stage.databases.sqlite_reader import SqliteReader
 from headworks.stage.databases.table_reader import Condition, OrderedTable, TableReader
 from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.kafka.fetch_buffer import read_until
@@ -49,15 +48,9 @@ class LookupSource(Protocol):
 class TableLookup:
     """A table or view, read with one statement."""
 
-    def __init__(self, address: Address, _: Clients) -> None:
-        self._name = address.name
-        self._database: TableReader
-        if address.kind == "sqlite":
-            self._database = SqliteReader(address.place, only_reads=True)
-        else:
-            from headworks.stage.databases.postgresql_reader import PostgresqlReader
-
-            self._database = PostgresqlReader(address.place)
+    def __init__(self, database: TableReader, name: str) -> None:
+        self._database = database
+        self._name = name
 
     def read(self, known_version: object) -> Contents | None:
         values, size_bytes = list[bytes](), 0

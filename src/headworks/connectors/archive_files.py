@@ -1,0 +1,15 @@
+"""The auxiliary files of an archive, for code that must run without pyarrow."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+ARCHIVE_INDEX = ".headworks-index."  # followed by the prefix of the stage's files
+
+
+def is_archive_scratch(directory: Path, name: str) -> bool:
+    """Whether this is an index, or the directory of an uncommitted rewrite. Backups omit both."""
+    if os.path.basename(name).startswith((ARCHIVE_INDEX, f".{ARCHIVE_INDEX}")):
+        return True
+    return name.endswith(".staged") and os.path.exists((directory / name).with_suffix(".rewrite"))

@@ -1,0 +1,1 @@
+"""The Kafka connector. Start at `declaration.py`."""

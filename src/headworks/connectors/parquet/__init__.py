@@ -1,0 +1,1 @@
+"""The Parquet connector. Start at `declaration.py`."""

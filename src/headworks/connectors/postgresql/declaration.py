@@ -1,0 +1,79 @@
+"""PostgreSQL tables. Implemented in `runtime/reader.py`, `runtime/capture_source.py` and `runtime/writer.py`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+
+from headworks.connectors import table_sources, table_targets
+from headworks.connectors.declaration import Connector, Problem, Scheme, choice, split_options
+from headworks.connectors.table_sources import CAPTURE, TABLES, TABLES_MAX, key_columns
+from headworks.connectors.table_targets import NANOSECONDS, epoch_units
+from headworks.model.stages import Address
+
+
+def _parse(text: str, declared: Collection[str]) -> Address:
+    """Undeclared options are passed to libpq."""
+    url, options = split_options(text, {"table", *declared})
+    if TABLES in options and "table" in options:
+        raise ValueError(f"the address has both `table` and `{TABLES}`")
+    if not (table := TABLES if TABLES in options else options.pop("table", "")):
+        raise ValueError("the address has no table; use the form postgresql://writer@db/plant?table=readings")
+    return Address("postgresql", f"postgresql:{url}", table, options)
+
+
+def table_names(option: str) -> list[str]:
+    """The entries of the options `tables` and `exclude`, each with its schema."""
+    return [name if "." in name else f"public.{name}" for name in key_columns(option)]
+
+
+def _check_tables(option: str) -> Problem | None:
+    names = table_names(option)
+    if not names or not all(re.fullmatch(r"[^.*\0]+\.(\*|[^.*\0]+)", name) for name in names):
+        return Problem("invalid list of tables", "write names such as `orders,sales.customers`, or `public.*`")
+    return Problem(f"a capture is limited to {TABLES_MAX} tables") if len(names) > TABLES_MAX else None
+
+
+def _check_epoch(option: str) -> Problem | None:
+    for unit in epoch_units(option).values():
+        if unit not in NANOSECONDS:
+            hint = f"write `epoch=UNIT` or `epoch=COLUMN:UNIT` with one of {', '.join(NANOSECONDS)}"
+            return Problem(f"`{unit}` is not a time unit", hint)
+    return None
+
+
+_RUNTIME = "headworks.connectors.postgresql.runtime"
+SCHEME = Scheme(
+    "postgresql",
+    "PostgreSQL",
+    _parse,
+    extra="postgresql",
+    aliases=("postgres",),
+    slots=f"{_RUNTIME}.positions:postgresql_slots",
+    locate=f"{_RUNTIME}.positions:locate_postgresql",
+    lookup=f"{_RUNTIME}.lookup:create_lookup",
+)
+_CAPTURING = Connector(
+    SCHEME,
+    f"{_RUNTIME}.capture_source:CaptureSource",
+    {**table_sources.OPTIONS, CAPTURE: choice(CAPTURE, "changes"), TABLES: _check_tables, "exclude": _check_tables},
+    table_sources.validate,
+    table_sources.SINGLE_INSTANCE,
+    "a snapshot, then each change exactly once and in commit order",
+)
+SOURCES = (
+    _CAPTURING._replace(
+        constructor=f"{_RUNTIME}.reader:create_source",
+        guarantee=table_sources.GUARANTEE,
+        variant=(CAPTURE, _CAPTURING),
+    ),
+)
+TARGETS = (
+    Connector(
+        SCHEME,
+        f"{_RUNTIME}.writer:create_target",
+        {**table_targets.OPTIONS, "epoch": _check_epoch},
+        table_targets.validate,
+        recompute=f"{_RUNTIME}.recompute:create_range",
+    ),
+)

@@ -1,0 +1,1 @@
+"""The part of the PostgreSQL connector that runs in a stage."""

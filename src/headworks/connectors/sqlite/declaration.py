@@ -1,0 +1,48 @@
+"""SQLite tables. Implemented in `runtime/reader.py` and `runtime/writer.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from headworks.connectors import table_sources, table_targets
+from headworks.connectors.declaration import Connector, Scheme, file_path, split_path
+from headworks.model.stages import Address
+
+
+def _parse(text: str, declared: Collection[str]) -> Address:
+    path, options = split_path(text, {"table", *declared}, "`sqlite:`")
+    if not (table := options.pop("table", "")) or not path.strip("/"):
+        raise ValueError(
+            f"the address has no {'file' if table else 'table'}; use the form sqlite:readings.db?table=readings"
+        )
+    return Address("sqlite", file_path(path), table, options)
+
+
+_RUNTIME = "headworks.connectors.sqlite.runtime"
+SCHEME = Scheme(
+    "sqlite",
+    "SQLite",
+    _parse,
+    slots=f"{_RUNTIME}.positions:sqlite_slots",
+    locate=f"{_RUNTIME}.positions:locate_sqlite",
+    lookup=f"{_RUNTIME}.lookup:create_lookup",
+)
+SOURCES = (
+    Connector(
+        SCHEME,
+        f"{_RUNTIME}.reader:create_source",
+        table_sources.OPTIONS,
+        table_sources.validate,
+        table_sources.SINGLE_INSTANCE,
+        table_sources.GUARANTEE,
+    ),
+)
+TARGETS = (
+    Connector(
+        SCHEME,
+        f"{_RUNTIME}.writer:create_target",
+        table_targets.OPTIONS,
+        table_targets.validate,
+        recompute=f"{_RUNTIME}.recompute:create_range",
+    ),
+)

@@ -1,0 +1,1 @@
+"""The part of the SQLite connector that runs in a stage."""

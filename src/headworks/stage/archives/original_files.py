@@ -1,0 +1,77 @@
+"""The files that a stage writes as records arrive: their contents, their name prefix and their latest commit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
+from typing import BinaryIO, NamedTuple
+
+import msgspec
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from headworks.model.stages import stage_of_group
+from headworks.stage.archives.parquet_columns import Columns
+from headworks.stage.interface import Position
+from headworks.streams.log.record_batch import Record
+
+RECORDS_MAX = 200_000  # of one file
+BYTES_MAX = 64 * 1024 * 1024  # of the records of one file
+GROUP_RECORDS_MAX, GROUP_BYTES_MAX = 8192, 2 * 1024 * 1024  # of a row group, which is decoded at once
+
+
+class RecordBuffer:
+    """The records of the next file, by row group. Complete groups are compressed."""
+
+    def __init__(self) -> None:
+        self.count, self.size_bytes = 0, 0
+        self._packed: list[tuple[bytes, int]] = []  # with their uncompressed size
+        self._group, self._group_bytes = list[Record](), 0
+
+    def add(self, records: Sequence[Record]) -> None:
+        """Append records."""
+        self.count += len(records)
+        for record in records:
+            self._group.append(record)
+            self._group_bytes += len(record.value or b"") + len(record.key or b"")
+            if len(self._group) >= GROUP_RECORDS_MAX or self._group_bytes >= GROUP_BYTES_MAX:
+                data = msgspec.msgpack.encode(self._group)
+                self._packed.append((pa.compress(data, "zstd", asbytes=True), len(data)))
+                self.size_bytes += len(data)
+                self._group, self._group_bytes = [], 0
+
+    def groups(self) -> Iterator[list[Record]]:
+        """The records by row group."""
+        for data, size_bytes in self._packed:
+            yield msgspec.msgpack.decode(pa.decompress(data, size_bytes, "zstd", asbytes=True), type=list[Record])
+        if self._group:
+            yield self._group
+
+    def write(self, file: BinaryIO, columns: Columns, metadata: Mapping[bytes, str]) -> None:
+        """Write the records as one Parquet file."""
+        while not self._write_groups(file, columns, metadata):
+            file.seek(0)
+            file.truncate()
+
+    def _write_groups(self, file: BinaryIO, columns: Columns, metadata: Mapping[bytes, str]) -> bool:
+        """Return False if a later row group changed the schema. Columns only widen, so a later pass succeeds."""
+        tables = map(columns.table, self.groups())
+        first = next(tables)
+        with pq.ParquetWriter(file, first.schema.with_metadata(metadata), compression="zstd") as writer:
+            for table in chain([first], tables):
+                if is_stable := table.schema.equals(first.schema, check_metadata=True):
+                    writer.write_table(table)
+        return bool(is_stable)
+
+
+class Head(NamedTuple):
+    """The original files up to `number` have the records before `positions`, and at most the columns of `schema`."""
+
+    number: int
+    positions: dict[int, Position]
+    schema: pa.Schema
+
+
+def file_prefix(group: str) -> str:
+    """The start of the file names of the stage with this consumer group."""
+    return stage_of_group(group).removeprefix("main.")
