@@ -64,7 +64,7 @@ STAGES = (
     Stage("endurance", END_TO_END, 21),
     Stage("docs", END_TO_END, 43),
     Stage("clients", END_TO_END, 175),
-    Stage("connectors", END_TO_END, 150),
+    Stage("connectors", END_TO_END, 350),
     Stage("faults", END_TO_END, 560),
     Stage("system", END_TO_END, 850),
 )

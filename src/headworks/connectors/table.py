@@ -1,59 +1,52 @@
-"""The connector table, and the parsing of stage addresses by scheme."""
+"""Discovers the connectors in `*/declaration.py`, and parses stage addresses by scheme."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
 from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
 
+from headworks import connectors
 from headworks.connectors.declaration import (
     Connector,
     Scheme,
     interval,
     split_path,
 )
-from headworks.connectors.http import declaration as http
 from headworks.connectors.kafka import declaration as topics
-from headworks.connectors.modbus import declaration as modbus
-from headworks.connectors.mqtt import declaration as mqtt
-from headworks.connectors.opcua import declaration as opcua
-from headworks.connectors.parquet import declaration as parquet
-from headworks.connectors.postgresql import declaration as postgresql
-from headworks.connectors.sqlite import declaration as sqlite
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
 from headworks.model.stages import SHARED, Address, StageSpec, shared_name
 
-SOURCES = {
-    source.scheme.name: source
-    for source in (
-        *topics.SOURCES,
-        *postgresql.SOURCES,
-        *sqlite.SOURCES,
-        *mqtt.SOURCES,
-        modbus.SOURCE,
-        opcua.SOURCE,
-        http.WEBHOOK,
-        *http.POLLERS,
-    )
-}
-_DECLARED_TARGETS = {
-    target.scheme.name: target
-    for target in (
-        *topics.TARGETS,
-        *postgresql.TARGETS,
-        *sqlite.TARGETS,
-        *parquet.TARGETS,
-        *http.TARGETS,
-        *mqtt.TARGETS,
-    )
-}
+
+def _import_declarations() -> list[ModuleType]:
+    """A package without a `declaration.py` is code that connectors share."""
+    paths = (path for directory in connectors.__path__ for path in Path(directory).glob("*/declaration.py"))
+    return [import_module(f"{connectors.__name__}.{path.parent.name}.declaration") for path in sorted(paths)]
+
+
+def _collect(export: str) -> dict[str, Connector]:
+    """The `SOURCES` or `TARGETS` of all declarations, by scheme."""
+    table: dict[str, Connector] = {}
+    for module in DECLARATIONS:
+        for connector in getattr(module, export, ()):
+            if table.setdefault(connector.scheme.name, connector) is not connector:
+                raise ImportError(f"cannot load {module.__name__}: `{connector.scheme.name}:` is already declared")
+    return dict(sorted(table.items()))
+
+
+DECLARATIONS = _import_declarations()
+SOURCES = _collect("SOURCES")
+_DECLARED_TARGETS = _collect("TARGETS")
 TARGETS = {  # all targets take `every`
     name: target._replace(options={"every": interval, **target.options}) for name, target in _DECLARED_TARGETS.items()
 }
-SCHEMES = {name: connector.scheme for name, connector in (SOURCES | TARGETS).items()}
-_SCHEMES = [connector.scheme for connector in (SOURCES | TARGETS).values() if connector.scheme != topics.TOPIC]
-_PREFIX = re.compile(r"([a-z]+|s3|opc\.tcp):(.*)", re.ASCII | re.DOTALL)
+SCHEMES = {name: connector.scheme for name, connector in sorted((SOURCES | TARGETS).items())}
+_SCHEMES = [scheme for scheme in SCHEMES.values() if scheme != topics.TOPIC]
+_PREFIX = re.compile(r"([a-z][a-z0-9+.-]*):(.*)", re.ASCII | re.DOTALL)  # RFC 3986, in lower case
 
 
 def parse_address(text: str) -> Address:

@@ -275,6 +275,7 @@ POLLERS = tuple(
     )
     for scheme in _SCHEMES
 )
+SOURCES = (WEBHOOK, *POLLERS)
 TARGETS = tuple(
     Connector(
         scheme,

@@ -175,3 +175,4 @@ SOURCE = Connector(
     tags=TAGS,
     preview="headworks.connectors.modbus.runtime.source:preview",
 )
+SOURCES = (SOURCE,)

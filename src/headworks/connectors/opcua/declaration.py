@@ -111,3 +111,4 @@ SOURCE = Connector(
     tags=TAGS,
     preview="headworks.connectors.opcua.runtime.source:preview",
 )
+SOURCES = (SOURCE,)
