@@ -39,8 +39,8 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
     "asyncua": ("examples/", "src/headworks/connectors/opcua/runtime/"),
     "pymodbus": (
         "examples/",
-        "src/headworks/connectors/modbus/runtime/connection.py",
-        "src/headworks/connectors/modbus/runtime/host.py",
+        "src/headworks/connectors/modbus/runtime/serial_link.py",
+        "src/headworks/connectors/modbus/runtime/tcp_link.py",
     ),
     "psycopg": (
         "src/headworks/store/postgres",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import signal
-import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
@@ -12,11 +11,10 @@ from typing import Any
 
 import pytest
 
-from headworks.connectors.modbus.runtime.connection import ModbusConnection
-from headworks.connectors.table import parse_address
 from headworks.errors import Unavailable
 from support.cli import Site, site
 from support.modbus import HOLDING, modbus_server
+from support.polling import SteppedSource
 from support.ports import free_port
 from support.waiting import wait_for
 
@@ -40,8 +38,8 @@ def await_reading(here: Site, expected: dict[str, Any]) -> None:
     wait_for(lambda: live_value() == [(expected["volts"], expected["quality"])])
 
 
-def device(address: str) -> closing[ModbusConnection]:
-    return closing(ModbusConnection(parse_address(address), threading.Event()))
+def device(address: str, **fields: str) -> closing[SteppedSource]:
+    return closing(SteppedSource(address, **fields))
 
 
 @pytest.mark.parametrize("framing", ["socket", "rtu"])
@@ -93,13 +91,10 @@ def test_polls_continue_between_commits_and_a_stop_commits_them() -> None:
 
 def test_devices_share_a_serial_line(tmp_path: Path) -> None:
     def poll(unit: int) -> None:
-        with device(f"modbus:{tmp_path}/tty?timeout=60s&framing=ascii") as meter:
+        address = f"modbus:{tmp_path}/tty?timeout=10s&framing=ascii&unit={unit}"
+        with device(address, id="input 10 uint16", raw="holding 2 uint16") as meter:
             for _ in range(20):
-                with meter.session():
-                    assert (meter.read(unit, "input", 10, 1), meter.read(unit, "holding", 2, 1)) == (
-                        [unit],
-                        HOLDING[2:3],
-                    )
+                assert meter.values() == [{"id": unit, "raw": HOLDING[2], "quality": "good"}]
 
     with modbus_server(tmp_path / "tty", "ascii"), ThreadPoolExecutor() as pool:
         list(pool.map(poll, (1, 2, 1)))
@@ -107,14 +102,14 @@ def test_devices_share_a_serial_line(tmp_path: Path) -> None:
 
 def test_a_closed_idle_connection_costs_no_reading() -> None:
     port = free_port()
-    with device(f"modbus://127.0.0.1:{port}?framing=rtu&timeout=60s") as meter:
+    with device(f"modbus://127.0.0.1:{port}?framing=rtu&timeout=10s", raw="holding 2 uint16") as meter:
         for _ in range(2):
-            with modbus_server(port, "rtu"), meter.session():
-                assert meter.read(1, "holding", 0, 5) == HOLDING
+            with modbus_server(port, "rtu"):
+                assert meter.values() == [{"raw": HOLDING[2], "quality": "good"}]
 
 
 def test_a_regular_file_is_not_written(tmp_path: Path) -> None:
     (file := tmp_path / "file").write_text("data")
-    with device(f"modbus:{file}") as meter, pytest.raises(Unavailable), meter.session():
-        meter.read(1, "coil", 0, 1)
+    with device(f"modbus:{file}", pump="coil 0") as meter, pytest.raises(Unavailable):
+        meter.sample()
     assert file.read_text() == "data"

@@ -14,11 +14,10 @@ from typing import Any
 
 import pytest
 
-from headworks.model.stages import StageSpec
 from headworks.records.typed_records import parse_types, raw_types
 from headworks.stage.run_context import current_run
 from headworks.unit.outbox import Outbox
-from support.routes import source_at
+from support.polling import SteppedSource
 from support.waiting import wait_for
 
 Response = list[int] | int | None  # registers, an exception code, or silence
@@ -64,14 +63,13 @@ def connect() -> Iterator[Connect]:
             threading.Thread(target=device.serve_forever, args=(0.05,)).start()
             cleanup.callback(device.shutdown)
             address = f"modbus://127.0.0.1:{device.server_address[1]}/{path}&every=10ms&order=ABCD&name=meter"
-            source = source_at(address, spec=StageSpec(address, ("out",), fields=tuple(fields.items())))
-            return device, cleanup.enter_context(closing(source))
+            return device, cleanup.enter_context(closing(SteppedSource(address, **fields)))
 
         yield connected
 
 
 def poll(source: Any) -> list[dict[str, Any]]:
-    return [json.loads(record.value) for record in wait_for(lambda: source.receive(0.1), "a poll")]
+    return [json.loads(record.value) for record in source.poll()]
 
 
 def test_a_value_and_its_changing_scale_factor_are_read_together(connect: Connect) -> None:
@@ -95,7 +93,7 @@ def test_not_available_markers_become_null_with_bad_quality(connect: Connect, mo
     monkeypatch.setattr(current_run().unit.talker, "put", lambda put: put(outbox))
     fields = {"watts": "input 30775 int32 null=0x80000000", "kwh": "input 30529 uint32 * 0.001 null=0xFFFFFFFF"}
     _, source = connect(sma, "3?", **fields, flags="input 30000 uint16 null=none")
-    (record,) = wait_for(lambda: source.receive(0.1))
+    (record,) = source.poll()
     assert json.loads(record.value) == {"watts": None, "kwh": None, "flags": 65535, "quality": "bad"}
     assert list(map(str, parse_types(raw_types(record)).values())) == ["int64", "float64", "int64", "text"]
     live = {name: (value, quality) for name, value, _, quality in json.loads(outbox.take()[0])["values"]}
@@ -130,7 +128,7 @@ def test_the_units_of_a_gateway_share_a_connection_and_fail_alone(connect: Conne
     fields = {"level": "input 0 uint16", "serial": "input 0 string1 unit=65"}
     device, source = connect(lambda unit, _: 11 if unit == 2 else [unit << 8], "1,2,3?", **fields)
     for _ in range(2):
-        records = wait_for(lambda: source.receive(0.1))
+        records = source.poll()
         assert {record.key: json.loads(record.value) for record in records} == {
             b"meter.1": {"unit": 1, "level": 256, "quality": "good"},
             b"meter.2": {"unit": 2, "level": None, "quality": "bad"},

@@ -65,7 +65,7 @@ def test_decoded_values_round_trip_through_pymodbus(kind: str) -> None:
         field = parse_field("a", f"input 0 {kind}", order)
         registers = [chance.getrandbits(16) for _ in range(field.width)]
         if math.isfinite(ModbusTcpClient.convert_from_registers(registers, datatype, word_order)):
-            assert fits(value := field.decode(registers), field.field_type)
+            assert fits(value := field.decode(registers), field.polled.field_type)
             assert ModbusTcpClient.convert_to_registers(value, datatype, word_order) == registers
 
 
@@ -109,4 +109,4 @@ def test_random_fields_are_rejected_or_decode_to_json() -> None:
         value = None
         with suppress(ValueError):
             value = field.decode([chance.getrandbits(16) for _ in range(*field.span)])
-        assert fits(json.loads(json.dumps(value, allow_nan=False)), field.field_type)
+        assert fits(json.loads(json.dumps(value, allow_nan=False)), field.polled.field_type)

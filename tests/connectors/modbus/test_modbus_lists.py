@@ -107,7 +107,9 @@ def test_all_modbus_tables_are_read_from_a_real_server(framing: str) -> None:
         poller = Poller([row], "" if framing == "socket" else f"framing={framing}", **fields, none="holding 99 int16")
         (record,), table, _ = poller.source.sample()
     expected = {"hall": 7, "volts": 230.1, "id": 2, "pump": True, "door": False, "none": None, "quality": "bad"}
-    assert json.loads(record.value) == expected and table[1] == ["d0", "illegal address (exception 2) for none"]
+    assert json.loads(record.value) == expected
+    assert table[1] == ["d0", f"localhost:{port} unit_id=2", "volts", "holding 0 float32 CDAB", "230.1", ""]
+    assert table[-1] == ["", "", "none", "holding 99 int16", "null", "illegal address (exception 2)"]
 
 
 def test_the_polls_between_two_runs_are_counted() -> None:

@@ -8,20 +8,16 @@ from functools import partial
 from urllib.parse import unquote
 
 from headworks.connectors.declaration import (
-    COMMIT_INTERVAL_S,
-    Connector,
     FieldProblem,
     Option,
     Problem,
     Scheme,
     choice,
-    interval,
     split_path,
 )
-from headworks.connectors.modbus.addresses import check_integer, is_list, units_of
+from headworks.connectors.modbus.addresses import check_integer, is_serial, units_of
 from headworks.connectors.modbus.fields import (
     COUNT_MAX,
-    FIELDS_MAX,
     GAP,
     ORDERS,
     ModbusField,
@@ -29,18 +25,14 @@ from headworks.connectors.modbus.fields import (
     parse_field,
 )
 from headworks.connectors.modbus.lists import HOSTS, TAGS
-from headworks.connectors.servers import server_problem
-from headworks.foundation.durations import duration
+from headworks.connectors.polling.addresses import has_valid_server, is_list
+from headworks.connectors.polling.connector import POLLER_OPTIONS, duration_up_to, polled_source
+from headworks.connectors.polling.fields import FIELDS_MAX
 from headworks.model.stages import Address
 
 NUMBERS_WARNED = 3  # 40001 to 40003; the readings of SunSpec and SMA devices really have higher addresses
 _BROADCAST = Problem("unit 0 is the broadcast address of a serial line", "use the device's own address")
 _FORMS = "modbus://HOST:502/UNIT or modbus:/dev/ttyUSB0?unit=1"
-
-
-def is_serial(address: Address) -> bool:
-    """Whether the address is a serial port: a path, or a name such as COM3."""
-    return address.place.startswith(("/", "COM"))
 
 
 def fields_by_unit(address: Address, fields: Mapping[str, ModbusField]) -> dict[int, dict[str, ModbusField]]:
@@ -67,27 +59,14 @@ def _check_units(value: str) -> Problem | None:
     return next(filter(None, (check_integer("unit", 0, 255, unit) for unit in value.split(","))), None)
 
 
-def _duration(longest: str, value: str) -> Problem | None:
-    if (problem := interval(value)) or 0.01 <= duration(value) <= duration(longest):
-        return problem
-    return Problem(f"`{value}` is out of range", f"use a duration from 10ms to {longest}")
-
-
-def _check_name(value: str) -> Problem | None:
-    is_valid = re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", value)
-    return None if is_valid else Problem("`name` must be 1 to 64 ASCII letters, digits, dots, hyphens or underscores")
-
-
 def _validate(address: Address) -> Problem | None:
     if is_serial(address):
         if not all(unit.strip("0") for unit in units_of(address).split(",")):
             return _BROADCAST
         return None if address.place.isprintable() else Problem("invalid path of a serial port")
-    if is_list(address):
-        if "name" in address.options or "," in units_of(address):
-            return Problem("the names and unit ids of a list belong in `hosts`", "write modbus://*/1")
-        address = address._replace(place=address.place.replace("*", "host", 1))
-    if server_problem(address):
+    if is_list(address) and ("name" in address.options or "," in units_of(address)):
+        return Problem("the names and unit ids of a list belong in `hosts`", "write modbus://*/1")
+    if not has_valid_server(address):
         return Problem("the address has no valid host and port", f"write {_FORMS}")
     if options := address.options.keys() & _SERIAL_OPTIONS:
         return Problem(f"`{min(options)}` applies only to serial ports", "remove it")
@@ -139,11 +118,10 @@ _SERIAL_OPTIONS = {
 }
 _OPTIONS = {
     "unit": Option(_check_units, "The unit ids, separated by commas, unless they are in the path", "`1`"),
-    "name": Option(_check_name, "The record key, and the prefix of the live values", "the stage's name"),
-    "every": Option(partial(_duration, "7d"), "The polling interval, from `10ms` to `7d`", "`1s`"),
-    "timeout": Option(partial(_duration, "10s"), "The wait for each response, up to `10s`", "`3s`; serial `1s`"),
-    "connect_delay": Option(partial(_duration, "10s"), "A pause after connecting, up to `10s`"),
-    "delay": Option(partial(_duration, "10s"), "A pause between a response and the next request, up to `10s`"),
+    **POLLER_OPTIONS,
+    "timeout": Option(partial(duration_up_to, "10s"), "The wait for each response, up to `10s`", "`3s`; serial `1s`"),
+    "connect_delay": Option(partial(duration_up_to, "10s"), "A pause after connecting, up to `10s`"),
+    "delay": Option(partial(duration_up_to, "10s"), "A pause between a response and the next request, up to `10s`"),
     "order": Option(
         choice("order", *ORDERS),
         "Required for numbers above 16 bits. `ABCD` is big-endian, `CDAB` reverses the registers of a number, `BADC` "
@@ -161,18 +139,15 @@ _OPTIONS = {
     ),
     "framing": Option(choice("framing", "rtu", "ascii"), "`rtu` or `ascii`", "Modbus TCP; serial `rtu`"),
 }
-SOURCE = Connector(
+SOURCE = polled_source(
     Scheme("modbus", "Modbus", _parse, extra="modbus"),
     "headworks.connectors.modbus.runtime.source:create_source",
-    {**_OPTIONS, **_SERIAL_OPTIONS},
     _validate,
-    guarantee="samples; a failed poll is recorded as bad",
-    replayable=False,
-    commit_interval_s=COMMIT_INTERVAL_S,
+    _check_fields,
+)._replace(
+    options={**_OPTIONS, **_SERIAL_OPTIONS},
     more_extras=lambda address: ("serial",) if is_serial(address) else (),
-    check_fields=_check_fields,
     hosts=HOSTS,
     tags=TAGS,
-    preview="headworks.connectors.modbus.runtime.source:preview",
 )
 SOURCES = (SOURCE,)

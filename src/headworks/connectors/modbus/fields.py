@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import math
 import re
 import struct
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache
 from itertools import pairwise
 from typing import NamedTuple
 
-from headworks.model.field_types import BOOLEAN, DECIMAL, FLOAT64, INT64, TEXT, FieldType
+from headworks.connectors.float32 import float32_text
+from headworks.connectors.polling.driver import Bad, Point, Result, Suspect
+from headworks.connectors.polling.fields import FIELDS_MAX, NUMBER, PolledField, Reading, check_field_name, scaling_in
 
-FIELDS_MAX = 1000  # of all units together
 GAP = 20  # unused addresses that a request spans by default
 EXPONENT_MAX = 10  # of a SunSpec scale factor
 ADDRESSES = 1 << 16
@@ -25,15 +24,12 @@ FORMATS = {
     "int16": ">h", "uint16": ">H", "int32": ">i", "uint32": ">I",
     "int64": ">q", "uint64": ">Q", "float32": ">f", "float64": ">d",
 }  # fmt: skip
-RESERVED = ("quality", "key", "time", "headers")
-_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}")
 _BIT = re.compile(r"bit([0-9]|1[0-5])")
 _STRING = re.compile(r"string([1-9][0-9]?|1[01][0-9]|12[0-5])")
 _INTEGER = r"0x[0-9a-fA-F]{1,16}|\d{1,20}"
-_NUMBER = r"\d{1,20}(?:\.\d{1,20})?(?:e-?\d{1,2})?"
 _FIELD = re.compile(
     r"(?P<table>\w+) (?P<address>0x[0-9a-fA-F]{1,8}|\d{1,9})(?: (?P<type>\w+))?(?: (?P<order>\w+))?"
-    rf"(?: ?\* ?(?P<scale>-?{_NUMBER}))?(?: ?(?P<offset>[+-] ?{_NUMBER}))?"
+    rf"(?: ?\* ?(?P<scale>-?{NUMBER}))?(?: ?(?P<offset>[+-] ?{NUMBER}))?"
     r"(?P<options>(?: \w+=\S+)*)",
     re.ASCII,
 )
@@ -42,7 +38,6 @@ _OPTIONS = {  # the syntax and an example
     "sf": (re.compile(_INTEGER, re.ASCII), "40082"),
     "unit": (re.compile(r"\d{1,3}(?:\|\d{1,3})*", re.ASCII), "3|4"),
 }
-Reading = float | str | None
 
 
 class ModbusField(NamedTuple):
@@ -72,24 +67,32 @@ class ModbusField(NamedTuple):
         return min(self.address, exponent_address), max(self.address + self.width, exponent_address + 1)
 
     @property
-    def field_type(self) -> FieldType:
-        """The type of the decoded values."""
+    def point(self) -> Point[ModbusField]:
+        """The field with the type of its unscaled values."""
         if self.type not in FORMATS:
-            return TEXT if self.type.startswith("string") else BOOLEAN
-        if not self.is_integer:
-            return FLOAT64
-        magnitude = 1 << (16 * self.width - (not self.type.startswith("u")))
-        return INT64 if magnitude * abs(self.scale) + abs(self.offset) <= 1 << 63 else DECIMAL
+            return Point(self, str if self.type.startswith("string") else bool)
+        if "int" not in self.type or self.exponent_address is not None:
+            return Point(self, float)
+        return Point(self, int, magnitude=1 << (16 * self.width - (not self.type.startswith("u"))))
 
     @property
-    def is_integer(self) -> bool:
-        """Whether the values are integers after scaling."""
-        is_whole = self.scale == int(self.scale) and self.offset == int(self.offset)
-        return is_whole and "int" in self.type and self.exponent_address is None
+    def polled(self) -> PolledField:
+        """The field as the poller scales it."""
+        return PolledField(self.point, self.scale, self.offset)
 
     def decode(self, registers: Sequence[int]) -> Reading:
-        """See `FieldDecoder.decode`."""
-        return decoder_of(self).decode(registers)
+        """The scaled value of the registers in `span`. Raises ValueError with the reason if they are invalid."""
+        result = decoder_of(self).decode(registers)
+        if isinstance(result, Bad):
+            raise ValueError(result.reason)
+        raw = result.value if isinstance(result, Suspect) else result
+        return None if raw is None else self.polled.reading(raw)
+
+    def __str__(self) -> str:
+        has_order = self.type and (self.width > 1 or self.order in ("BADC", "DCBA"))
+        exponent = "" if self.exponent_address is None else f"sf={self.exponent_address}"
+        words = (self.table, str(self.address), self.type, self.order if has_order else "", exponent)
+        return " ".join(filter(None, words))
 
 
 class FieldDecoder:
@@ -103,21 +106,19 @@ class FieldDecoder:
         self._byte_order = "<" if field.order in ("BADC", "DCBA") else ">"
         self._pack = struct.Struct(f"{self._byte_order}{field.width}H").pack
         self._format = FORMATS.get(field.type)
-        self._whole_scaling = (int(field.scale), int(field.offset)) if field.is_integer else None
         self._usual_null = b""
         if field.nulls != frozenset() and "int" in field.type:
             size_bytes = 2 * field.width
             usual = b"\xff" * size_bytes if field.type.startswith("u") else b"\x80".ljust(size_bytes, b"\0")
             self._usual_null = b"" if usual in (field.nulls or ()) else usual
 
-    def decode(self, registers: Sequence[int]) -> Reading:
-        """The value, or None for a declared null. Raises ValueError with the reason if the registers are invalid.
-        Decimal arithmetic keeps 3 * 0.1 at 0.3.
-        """
+    def decode(self, registers: Sequence[int]) -> Result:
+        """The unscaled value, or None for a declared null."""
         field = self._field
         if not field.type:
             return bool(registers[0])
-        if (data := self._bytes(registers)) in (field.nulls or ()):
+        data = self._pack(*registers[self._own][:: self._step])
+        if data in (field.nulls or ()):
             return None
         if self._format is None:
             if bit := _BIT.fullmatch(field.type):
@@ -125,29 +126,18 @@ class FieldDecoder:
             try:
                 return data.partition(b"\0")[0].decode().strip() or None
             except UnicodeDecodeError:
-                raise ValueError("is not UTF-8 text") from None
+                return Bad("invalid UTF-8 text")
         (raw,) = struct.unpack(self._format, data)
-        if self._whole_scaling:
-            return int(raw) * self._whole_scaling[0] + self._whole_scaling[1]
-        exponent = 0
+        value: float | Decimal = float(float32_text(raw)) if field.type == "float32" else raw
         if field.exponent_address is not None:
             word = struct.pack(f"{self._byte_order}H", registers[field.exponent_address - self.start])
-            exponent = int.from_bytes(word, signed=True)
-        if abs(exponent) > EXPONENT_MAX:
-            raise ValueError("has no valid scale factor")
-        if math.isfinite(raw):
-            number = Decimal(float32_text(raw) if field.type == "float32" else repr(raw)).scaleb(exponent)
-            if math.isfinite(value := float(number * field.scale + field.offset)):
-                return value
-        raise ValueError("is not a finite number")
-
-    def undeclared_null(self, registers: Sequence[int]) -> str:
-        """The value in hexadecimal if it is the usual "no value" code of its type, and `null` does not cover it."""
-        usual = self._usual_null
-        return f"0x{usual.hex().upper()}" if usual and self._bytes(registers) == usual else ""
-
-    def _bytes(self, registers: Sequence[int]) -> bytes:
-        return self._pack(*registers[self._own][:: self._step])
+            if abs(exponent := int.from_bytes(word, signed=True)) > EXPONENT_MAX:
+                return Bad("no valid scale factor")
+            value = Decimal(repr(value)).scaleb(exponent)
+        if data == self._usual_null:
+            code = f"0x{data.hex().upper()}"
+            return Suspect(value, f'{code} often means "no value", so add `null={code}` or `null=none`')
+        return value
 
 
 @lru_cache(maxsize=FIELDS_MAX)
@@ -176,10 +166,12 @@ class ReadRequest(NamedTuple):
 
 def parse_field(name: str, text: str, order: str) -> ModbusField:
     """`order` is the device's byte order, if it is set. Raises ValueError with a message for the user."""
-    if not _NAME.fullmatch(name):
-        raise ValueError("a field name has up to 63 ASCII letters, digits and underscores, and no leading digit")
-    if name.lower() in RESERVED:
-        raise ValueError(f"the field name `{name}` is reserved; choose another name")
+    check_field_name(name)
+    return parse_definition(text, order)
+
+
+def parse_definition(text: str, order: str) -> ModbusField:
+    """Like `parse_field`, without a name."""
     if not (match := _FIELD.fullmatch(" ".join(text.split()))):
         raise ValueError("invalid field; write TABLE ADDRESS TYPE, such as `holding 0 int16 * 0.1` or `coil 3`")
     table, kind, order = match["table"], match["type"] or "", match["order"] or order
@@ -193,7 +185,7 @@ def parse_field(name: str, text: str, order: str) -> ModbusField:
         raise ValueError("only numbers can be scaled; remove the factor and the offset")
     if match["order"] and order not in ORDERS:
         raise ValueError(f"unknown byte order `{order}`; use one of {', '.join(ORDERS)}")
-    scale, offset = Decimal(match["scale"] or 1), Decimal((match["offset"] or "0").replace(" ", ""))
+    scale, offset = scaling_in(match)
     field = ModbusField(table, _integer(match["address"]), kind, order or ORDERS[0], scale, offset)
     for option in match["options"].split():
         field = _with_option(field, *option.split("=", 1))
@@ -249,12 +241,3 @@ def plan_requests(fields: Mapping[str, ModbusField], count_max: int, gap_max: in
         else:
             requests.append(ReadRequest(field.table, start, end, {name: field}))
     return requests
-
-
-def float32_text(value: float) -> str:
-    """The shortest digits that round-trip: 230.1 instead of 230.10000610351562."""
-    for digits in range(6, 9):
-        with suppress(OverflowError):
-            if struct.pack(">f", float(text := f"{value:.{digits}g}")) == struct.pack(">f", value):
-                return text
-    return f"{value:.9g}"

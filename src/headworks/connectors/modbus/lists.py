@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from headworks.connectors.device_lists import DEVICE_COLUMNS, Row
 from headworks.connectors.list_formats import HostsFormat, TagsFormat
-from headworks.connectors.modbus.addresses import device_address, is_list
-from headworks.connectors.modbus.fields import RESERVED
+from headworks.connectors.modbus.addresses import device_address
+from headworks.connectors.polling.addresses import is_list
+from headworks.connectors.polling.fields import RESERVED
+from headworks.connectors.polling.lists import scaling_words
 
 
 def _register(row: Row) -> Row:
     """Translate the columns into the syntax of `fields`."""
     words = [row["table"].lower(), row["address"], (row.get("type") or "").lower(), (row.get("order") or "").upper()]
-    if row.get("scale") not in (None, 1):
-        words.append(f"* {row['scale']}")
-    if row.get("offset"):
-        words.append(f"+{row['offset']}".replace("+-", "-"))
+    words += scaling_words(row)
     words += [f"{option}={row[option]}" for option in ("null", "sf") if row.get(option)]
     return {"name": row["name"], "register": " ".join(filter(None, words)), "unit": row.get("unit")}
 

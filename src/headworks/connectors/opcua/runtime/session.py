@@ -24,7 +24,7 @@ from asyncua.ua.uaerrors import UaError, UaStatusCodeError
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
-from headworks.connectors.modbus.fields import float32_text
+from headworks.connectors.float32 import float32_text
 from headworks.connectors.opcua.declaration import NODE_ID, POLICIES
 from headworks.errors import Unavailable
 from headworks.foundation.control_characters import one_line, strip_controls

@@ -1,12 +1,10 @@
-"""A non-blocking connection to one host of a device list. pymodbus encodes and decodes the frames."""
+"""A non-blocking Modbus connection to one host. pymodbus encodes and decodes the frames."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import socket
 import time
-from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -14,11 +12,10 @@ from pymodbus.exceptions import ModbusException
 from pymodbus.framer import FRAMER_NAME_TO_CLASS, FramerType
 from pymodbus.pdu import DecodePDU, bit_message, register_message
 
-from headworks.connectors.modbus.runtime.connection import NoConnection, values_of
-from headworks.connectors.modbus.runtime.unit import ModbusUnit, UnitPoll
-from headworks.errors import Refused, Unavailable
-from headworks.foundation.durations import duration
-from headworks.native.devices import error_text, high_socket
+from headworks.connectors.modbus.runtime.link import values_of
+from headworks.connectors.polling.driver import Device, DeviceUnavailable, NoConnection
+from headworks.connectors.polling.runtime.line_session import os_error_text
+from headworks.native.devices import high_socket
 
 RESPONSE_BYTES_MAX = 2048  # the longest frame has 513
 _REQUESTS: dict[str, Any] = {
@@ -29,36 +26,25 @@ _REQUESTS: dict[str, Any] = {
 }
 
 
-class ModbusHost:
-    """Has one request in flight at a time. The connection stays open between polls."""
+class TcpLink:
+    """See `ModbusLink`. Has one request in flight at a time."""
 
-    def __init__(self, host: str, port: int, options: Mapping[str, str]) -> None:
-        logging.getLogger("pymodbus").setLevel(logging.CRITICAL)
-        self._host, self._port = host, port
-        self.timeout_s = duration(options.get("timeout", "3s"))
-        self._delay_s = duration(options.get("delay", "0s"))
-        self._connect_delay_s = duration(options.get("connect_delay", "0s"))
-        self._has_transaction_ids = "framing" not in options
-        self._framer = FRAMER_NAME_TO_CLASS[FramerType(options.get("framing", "socket"))](DecodePDU(False))
+    def __init__(self, device: Device) -> None:
+        self._host, self._port = device.host, device.port
+        self._timeout_s = device.timeout_s
+        self._delay_s = device.options["delay"]
+        self._connect_delay_s = device.options["connect_delay"]
+        framing = FramerType(device.options["framing"] or "socket")
+        self._has_transaction_ids = framing == FramerType.SOCKET
+        self._framer = FRAMER_NAME_TO_CLASS[framing](DecodePDU(False))
         self._socket: socket.socket | None = None
         self._response: asyncio.Future[Any] | None = None
         self._received = b""
         self._unit = self._transaction = 0
         self._ready_at = 0.0
 
-    async def poll(self, unit: ModbusUnit) -> UnitPoll:
-        """Raises Unavailable."""
-        poll, reads = unit.begin()
-        with suppress(StopIteration):
-            request = next(reads)
-            while True:
-                try:
-                    registers = await self._read(unit.number, request.table, request.start, request.end - request.start)
-                except (Refused, Unavailable) as error:
-                    request = reads.throw(error)
-                else:
-                    request = reads.send(registers)
-        return poll
+    async def release(self) -> None:
+        """The connection stays open between polls."""
 
     def close(self) -> None:
         """The next request reconnects."""
@@ -67,44 +53,43 @@ class ModbusHost:
             self._socket.close()
             self._socket = None
 
-    async def _read(self, unit: int, table: str, start: int, count: int) -> list[int]:
+    async def read(self, device: Device, table: str, start: int, count: int) -> list[int]:
         if (early_s := self._ready_at - time.monotonic()) > 0:
             await asyncio.sleep(early_s)
-        self._unit = unit
+        self._unit = unit = device.options["unit_id"]
         self._transaction = self._transaction % 0xFFFF + 1
         request = _REQUESTS[table](address=start, count=count, dev_id=unit, transaction_id=self._transaction)
         try:
-            response = await self._request(self._framer.buildFrame(request))
+            response = await self._request(self._framer.buildFrame(request), device.timeout_s)
         except (TimeoutError, ModbusException) as error:
             if not self._has_transaction_ids:  # a late response would pass for the response to the next request
-                await asyncio.sleep(self.timeout_s)
+                await asyncio.sleep(self._timeout_s)
             self.close()
-            raise Unavailable(f"no valid response from unit {unit} within {self.timeout_s:g}s") from error
+            raise DeviceUnavailable(f"no valid response from unit {unit} within {self._timeout_s:g}s") from error
         except OSError as error:
             self.close()
-            raise Unavailable("the connection was closed") from error
+            raise DeviceUnavailable("the connection was closed") from error
         finally:
             self._ready_at = time.monotonic() + self._delay_s
         try:
             return values_of(response, unit, table, count)
-        except Unavailable:
+        except DeviceUnavailable:
             if not response.isError():
                 self.close()
             raise
 
-    async def _request(self, frame: bytes) -> Any:
+    async def _request(self, frame: bytes, timeout_s: float) -> Any:
         if self._socket is not None:
             with suppress(ConnectionError):  # many devices close idle connections
-                return await self._exchange(self._socket, frame)
+                return await self._exchange(self._socket, frame, timeout_s)
             self.close()
         try:
             self._socket = connection = await self._connect()
         except OSError as error:
-            cause = error_text(error.errno) if error.errno and error.errno > 0 else error.strerror
-            raise NoConnection(cause or "timed out") from error
+            raise NoConnection(os_error_text(error)) from error
         asyncio.get_running_loop().add_reader(connection, self._on_readable, connection)
         await asyncio.sleep(self._connect_delay_s)
-        return await self._exchange(connection, frame)
+        return await self._exchange(connection, frame, timeout_s)
 
     async def _connect(self) -> socket.socket:
         loop, failure = asyncio.get_running_loop(), OSError()
@@ -116,7 +101,7 @@ class ModbusHost:
             connection = high_socket(family)
             connection.setblocking(False)
             try:
-                async with asyncio.timeout(self.timeout_s):
+                async with asyncio.timeout(self._timeout_s):
                     await loop.sock_connect(connection, address)
                 return connection
             except OSError as error:
@@ -127,12 +112,12 @@ class ModbusHost:
                 raise
         raise failure
 
-    async def _exchange(self, connection: socket.socket, frame: bytes) -> Any:
+    async def _exchange(self, connection: socket.socket, frame: bytes, timeout_s: float) -> Any:
         loop = asyncio.get_running_loop()
         connection.sendall(frame)
         self._received = b""
         self._response = loop.create_future()
-        timer = loop.call_later(self.timeout_s, self._fail, TimeoutError)
+        timer = loop.call_later(timeout_s, self._fail, TimeoutError)
         try:
             return await self._response
         finally:

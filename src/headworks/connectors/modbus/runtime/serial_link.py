@@ -1,0 +1,113 @@
+"""Modbus on a serial port. pymodbus's client blocks, so each port has a thread.
+
+The port is opened here, because pymodbus only logs the cause of a failure.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any
+
+from pymodbus import FramerType
+from pymodbus.client import ModbusSerialClient
+from pymodbus.exceptions import ConnectionException, ModbusException
+
+from headworks.connectors.modbus.runtime.link import values_of
+from headworks.connectors.polling.driver import Device, DeviceUnavailable, NoConnection
+from headworks.native.devices import SerialSettingsError, is_port_busy
+
+LOCK_WAIT_S_MAX = 30.0
+LOCK_RETRY_S = 0.01
+_METHODS = {
+    "coil": "read_coils",
+    "discrete": "read_discrete_inputs",
+    "holding": "read_holding_registers",
+    "input": "read_input_registers",
+}
+
+
+class SerialLink:
+    """See `ModbusLink`. The port is locked for each poll, so stages can share it."""
+
+    def __init__(self, device: Device) -> None:
+        self._path = device.path
+        self._options = device.options
+        self._timeout_s = device.timeout_s
+        self._thread = ThreadPoolExecutor(1, "serial")
+        self._closed = threading.Event()
+        self._client: Any = None
+        self._ready_at = 0.0
+
+    async def read(self, device: Device, table: str, start: int, count: int) -> list[int]:
+        unit = device.options["unit_id"]
+        return await asyncio.wrap_future(self._thread.submit(self._read, unit, table, start, count))
+
+    async def release(self) -> None:
+        await asyncio.wrap_future(self._thread.submit(self._unlock))
+
+    def close(self) -> None:
+        self._closed.set()
+        self._thread.submit(self._unlock)
+        self._thread.shutdown(wait=False)
+
+    def _read(self, unit: int, table: str, start: int, count: int) -> list[int]:
+        response = None
+        try:
+            response = self._request(unit, table, start, count)
+            return values_of(response, unit, table, count)
+        except DeviceUnavailable:
+            if response is None or not response.isError():
+                self._closed.wait(self._timeout_s)  # a late response would pass for the response to the next request
+            raise
+
+    def _request(self, unit: int, table: str, start: int, count: int) -> Any:
+        self._closed.wait(self._ready_at - time.monotonic())
+        try:
+            if self._client is None:
+                self._client = self._open_port()
+                self._closed.wait(self._options["connect_delay"])
+            return getattr(self._client, _METHODS[table])(start, count=count, device_id=unit)
+        except ConnectionException as error:
+            raise DeviceUnavailable("the connection was closed") from error
+        except (OSError, SerialSettingsError, ValueError) as error:
+            failure = NoConnection if self._client is None else DeviceUnavailable
+            raise failure(getattr(error, "strerror", None) or str(error)) from error
+        except ModbusException as error:
+            raise DeviceUnavailable(f"no valid response from unit {unit} within {self._timeout_s:g}s") from error
+        finally:
+            self._ready_at = time.monotonic() + self._options["delay"]
+
+    def _unlock(self) -> None:
+        client, self._client = self._client, None
+        if client is not None:
+            with suppress(OSError):
+                client.close()
+            self._closed.wait(2 * LOCK_RETRY_S)  # lets a waiting stage take the port
+
+    def _open_port(self) -> ModbusSerialClient:
+        from serial import Serial
+
+        options = self._options
+        settings: dict[str, Any] = {
+            "baudrate": options["baud"],
+            "bytesize": options["data_bits"],
+            "parity": options["parity"][0].upper(),
+            "stopbits": options["stop_bits"],
+            "timeout": self._timeout_s,
+        }
+        client = ModbusSerialClient(self._path, framer=FramerType(options["framing"] or "rtu"), retries=0, **settings)
+        deadline = time.monotonic() + LOCK_WAIT_S_MAX
+        while not client.socket:
+            try:
+                client.socket = Serial(self._path, exclusive=True, write_timeout=self._timeout_s, **settings)
+            except OSError as error:
+                if not is_port_busy(error):
+                    raise NoConnection(os.strerror(error.errno) if error.errno else str(error)) from error
+                if time.monotonic() > deadline or self._closed.wait(LOCK_RETRY_S):
+                    raise NoConnection("another process has locked the port") from error
+        return client

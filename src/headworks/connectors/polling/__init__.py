@@ -1,0 +1,10 @@
+"""The poller, which serves every polled protocol.
+
+driver.py          the interface of a protocol; `headworks/drivers/` publishes it
+connector.py       the part of a declaration that all polled sources share
+addresses.py       hosts and ports; `lists.py` has the columns of `hosts` and `tags`
+fields.py          scaling and types
+devices.py         resolves and validates a stage's devices and fields
+line_schedule.py   decides which devices of a line a round polls
+runtime/           sessions, records, live values and previews
+"""
