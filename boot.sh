@@ -298,10 +298,11 @@ import importlib, sys
 extra, module = sys.argv[1:]
 importlib.import_module(module)
 try:
-    from headworks.extras import MODULES, is_installed
-except ImportError:
+    from headworks.extras import is_installed
+
+    sys.exit(not is_installed(extra))
+except (ImportError, KeyError):
     sys.exit()
-sys.exit(extra in MODULES and not is_installed(extra))
 END
 }
 

@@ -1,4 +1,4 @@
-"""The package extras that connectors need: whether they are installed, and the command that installs them."""
+"""The package extras of Headworks: whether they are installed, and the command that installs them."""
 
 from __future__ import annotations
 
@@ -15,34 +15,38 @@ from headworks.native.paths import quote
 
 OWNED_FILE = "headworks-environment.json"  # in the prefix: {"wheels": DIRECTORY, "constraints": FILE}, or nulls
 OPT_OUT = "HEADWORKS_INSTALL_EXTRAS"
-MODULES = {
+MODULES = {  # of the extras that belong to no connector
     "acme": ("acme",),
     "apprise": ("apprise",),
     "avro": ("fastavro",),
-    "kafka": ("confluent_kafka",),
-    "modbus": ("pymodbus",),
-    "mqtt": ("paho",),
-    "opcua": ("asyncua",),
-    "parquet": ("pyarrow",),
     "patroni": ("patroni", "etcd", "psycopg"),
-    "postgresql": ("psycopg",),
     "query": ("duckdb", "pyarrow"),
     "redis": ("redis",),
-    "s3": ("obstore", "pyarrow"),
-    "serial": ("serial",),
     "zookeeper": ("kazoo", "puresasl"),
 }
 
 
+def all_extras() -> dict[str, tuple[str, ...]]:
+    """The modules of every extra, including those that connectors declare."""
+    from headworks.connectors.table import EXTRAS
+
+    return dict(sorted((MODULES | EXTRAS).items()))
+
+
+def modules_of(extra: str) -> tuple[str, ...]:
+    """The top-level modules that an extra installs. Loads the connectors only for one of theirs. Raises KeyError."""
+    return MODULES.get(extra) or all_extras()[extra]
+
+
 def is_installed(extra: str) -> bool:
     """Check an extra without importing it."""
-    return all(find_spec(module) for module in MODULES[extra])
+    return all(find_spec(module) for module in modules_of(extra))
 
 
 def is_installed_for_units(extra: str, home: Path) -> bool:
     """Whether the `python` of a platform's units has an extra of its own, as earlier hints advised."""
     packages = home / Layout.UNIT_PYTHON / f"lib/python3.{sys.version_info.minor}/site-packages"
-    return all((packages / module).exists() for module in MODULES[extra])
+    return all((packages / module).exists() for module in modules_of(extra))
 
 
 def is_available(extra: str) -> bool:

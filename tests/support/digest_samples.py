@@ -21,8 +21,8 @@ import msgspec
 from msgspec import inspect
 
 from headworks.config import load
+from headworks.config.required_format import required_format
 from headworks.model.digests import config_digest, run_digest
-from headworks.model.home_format import required_format
 from headworks.model.specs import PlatformSpec, UnitSpec
 
 REFERENCE = Path(__file__).parents[2] / "examples" / "reference"

@@ -54,6 +54,13 @@ def platform_extras(platform: PlatformSpec) -> set[str]:
         needed.add(CLIENTS.get(address.partition("://")[0], ("", ""))[0])
     if any(url.startswith(APPRISE) for url in platform.alerts.to):
         needed.add("apprise")
-    if platform.dashboards and "parquet" in needed:  # trends read the archives
+    if platform.dashboards and any(map(_has_local_archive, platform.units.values())):  # trends read them
         needed.add("query")
     return needed - {""}
+
+
+def _has_local_archive(unit: UnitSpec) -> bool:
+    from headworks.connectors.table import connectors_of
+
+    ends = connectors_of(unit.stage) if unit.stage else ()
+    return any(connector.archive and connector.scheme.is_local for _, _, connector in ends)

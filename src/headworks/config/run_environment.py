@@ -36,7 +36,7 @@ from headworks.home import apps_directory
 from headworks.model.containers import Container
 from headworks.model.proxy import CONSOLE_RELAY_COMMAND
 from headworks.model.specs import EnvFile, Probe, Ready, UnitSpec
-from headworks.model.stages import StageSpec, quote_password
+from headworks.model.stages import STAGE_VARIABLE, StageSpec, quote_password
 from headworks.names import number_of
 from headworks.native import IS_WINDOWS
 from headworks.native.programs import SYSTEM_PATH, find_program, has_directory, inherited_environment
@@ -129,7 +129,7 @@ def expand_unit(spec: UnitSpec, facts: RunFacts, find: Finder | None = None) -> 
     variables = {name: expander.confidential(value) for name, value in spec.env.items()}
     env = environment(spec, facts, from_files | variables)
     if spec.stage is not None:
-        env["HEADWORKS_STAGE"] = expander.stage(spec.stage)
+        env[STAGE_VARIABLE] = expander.stage(spec.stage)
     expander.has_read_secret = False
     directory = os.path.normpath(os.path.join(expander.app_dir or "/", expander.text(spec.directory)))
     argv = with_arguments(tuple(expander.text(part) for part in spec.command), facts.arguments)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 from urllib.parse import unquote
 
 from headworks import deprecations
@@ -15,6 +15,7 @@ from headworks.model.stages import Address
 
 UNRESOLVED = "x"  # replaces each `${…}` while the configuration is validated
 COMMIT_INTERVAL_S = 1.0
+FIELDS_SINCE = "0.3.0"  # the release from which every source can have `fields`
 
 
 class Problem(NamedTuple):
@@ -38,6 +39,12 @@ OptionCheck = Callable[[str], Problem | None]
 FieldsCheck = Callable[[Address, Mapping[str, str]], Iterable[FieldProblem]]
 
 
+class ListenCheck(Protocol):
+    """Validates the `listen` addresses of a stage. `is_published`: the proxy makes them reachable from outside."""
+
+    def __call__(self, address: Address, sockets: Collection[str], *, is_published: bool) -> Problem | None: ...
+
+
 @dataclass(frozen=True)
 class Option:
     """An `OptionCheck` with its row in the reference, in Markdown. See `scripts/generate.py`."""
@@ -45,6 +52,7 @@ class Option:
     check: OptionCheck
     meaning: str
     default: str = ""
+    since: str = ""  # the release that introduced it; older ones then refuse a home that uses it
 
     def __call__(self, value: str) -> Problem | None:
         return self.check(value)
@@ -52,7 +60,7 @@ class Option:
 
 class Scheme(NamedTuple):
     """An address syntax. `parse` takes the text after the colon and the names of the declared options, and raises
-    ValueError. `extra` is the package extra that provides the driver.
+    ValueError. `extra` is the package extra that provides the driver; the declaration lists its modules in `EXTRAS`.
     """
 
     name: str
@@ -63,6 +71,14 @@ class Scheme(NamedTuple):
     slots: str = ""  # `module:function` that returns the `SlotStore` of a target; see `stage/positions/`
     locate: str = ""  # `module:function` that returns the `Location` of a source that is not a topic
     lookup: str = ""  # `module:function` that returns a `LookupSource`; see `stage/transforms/lookup_sources.py`
+    form: str = ""  # an address with placeholders, for `hw explain` and the reference
+    since: str = ""  # like `Option.since`
+    is_local: bool = False  # `Address.place` is a path; backups, renames and remote operation treat it as data
+    is_database: bool = False  # `Address.name` is a table with typed columns
+    is_encrypted: bool = False  # a plan warns if such an address is replaced with an unencrypted one
+    has_independent_servers: bool = False  # the members of a replicated service do not share their data
+    plain_name: Callable[[str], str] = str  # one spelling for all that mean the same `Address.name`
+    plain_server: Callable[[str], str] = str  # likewise for the text between colon and query, without credentials
 
 
 class Connector(NamedTuple):
@@ -83,7 +99,15 @@ class Connector(NamedTuple):
     tags: TagsFormat | None = None  # if its `fields` can come from a list
     preview: str = ""  # `module:function` that replaces `Previewable.newest`; see `stage.interface.Preview`
     recompute: str = ""  # `module:function` that returns the `RangeTarget` of a route; see `stage/recompute/`
+    recompute_refusal: str = "messages are not sent again"  # the reason why there is no `recompute`
     archive: str = ""  # `module:function` that opens the files of a target for reading; see `operations/archives.py`
+    warn: Callable[[Address], Problem | None] = lambda _: None  # about a valid but risky address
+    check_listen: ListenCheck | None = None  # if the source serves the stage's `listen` sockets
+    duplicate_hint: str = ""  # if targets that look different can count as the same
+    writing_options: tuple[str, ...] = ()  # those of a target that affect how it is written, but not its identity
+    fields_since: str = FIELDS_SINCE  # earlier if the source had `fields` before the others
+    # the fields of a record that the device view omits, given all of them and the record's quality
+    hidden_fields: Callable[[Mapping[str, object], str], Collection[str]] = lambda _fields, _quality: ()
     variant: tuple[str, Connector] | None = None  # an option, and the connector for addresses that have it
 
     def for_address(self, address: Address) -> Connector:

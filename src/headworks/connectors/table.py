@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
@@ -45,17 +45,45 @@ TARGETS = {  # all targets take `every`
     name: target._replace(options={"every": interval, **target.options}) for name, target in _DECLARED_TARGETS.items()
 }
 SCHEMES = {name: connector.scheme for name, connector in sorted((SOURCES | TARGETS).items())}
+EXTRAS: dict[str, tuple[str, ...]] = {  # the modules that each package extra installs
+    extra: modules for declaration in DECLARATIONS for extra, modules in getattr(declaration, "EXTRAS", {}).items()
+}
+ARCHIVE_KINDS = tuple(name for name, target in TARGETS.items() if target.archive)
+LOCAL_ARCHIVE_KINDS = tuple(name for name in ARCHIVE_KINDS if SCHEMES[name].is_local)
 _SCHEMES = [scheme for scheme in SCHEMES.values() if scheme != topics.TOPIC]
+_BY_PREFIX = {prefix: scheme for scheme in _SCHEMES for prefix in (scheme.name, *scheme.aliases)}
 _PREFIX = re.compile(r"([a-z][a-z0-9+.-]*):(.*)", re.ASCII | re.DOTALL)  # RFC 3986, in lower case
 
 
 def parse_address(text: str) -> Address:
     """Split an address into its parts. Raises ValueError with a message for the user."""
     if (name := shared_name(text.partition("?")[0])) is not None:
-        return Address("kafka", SHARED, name, split_path(text, _option_names(topics.KAFKA), f"`{SHARED}:`")[1])
+        return Address(
+            topics.KAFKA.name, SHARED, name, split_path(text, _option_names(topics.KAFKA), f"`{SHARED}:`")[1]
+        )
     match = _PREFIX.fullmatch(text)
     scheme, rest = (_scheme(match[1]), match[2]) if match else (topics.TOPIC, text)
     return scheme.parse(rest, _option_names(scheme))
+
+
+def connector_by_prefix(table: Mapping[str, Connector], text: str) -> Connector | None:
+    """The entry of `SOURCES` or `TARGETS` whose scheme starts an address, even if variables make it unparsable."""
+    prefix, colon, _ = text.partition(":")
+    return table.get(_BY_PREFIX[prefix].name) if colon and prefix in _BY_PREFIX else None
+
+
+def local_path(text: str) -> str:
+    """The file or directory in an address, relative to the stage's directory. Empty for other addresses."""
+    try:
+        address = parse_address(text)
+    except ValueError:
+        return ""
+    return address.place if SCHEMES[address.kind].is_local else ""
+
+
+def plain_table(address: Address) -> str:
+    """The table or topic, spelled as in the claims of positions."""
+    return SCHEMES[address.kind].plain_name(address.name)
 
 
 def write_interval_s(target: Address) -> float:
@@ -88,9 +116,8 @@ def connectors_of(stage: StageSpec) -> Iterator[tuple[str, Address, Connector]]:
 
 
 def _scheme(prefix: str) -> Scheme:
-    for scheme in _SCHEMES:
-        if prefix in (scheme.name, *scheme.aliases):
-            return scheme
+    if prefix in _BY_PREFIX:
+        return _BY_PREFIX[prefix]
     possible = ", ".join(f"{scheme.name}:" for scheme in _SCHEMES)
     raise ValueError(f"unknown scheme `{prefix}:`; use a topic name or one of {SHARED}:, {possible}")
 

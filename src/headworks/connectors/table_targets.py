@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from headworks.connectors.declaration import Problem, any_text, choice
+from headworks.connectors.declaration import Option, OptionCheck, Problem, any_text, choice
 from headworks.connectors.retention import check_retention
 from headworks.connectors.table_sources import TABLES
 from headworks.model.stages import Address
@@ -57,9 +57,9 @@ def validate(address: Address) -> Problem | None:
     return None
 
 
-OPTIONS = {
+OPTIONS: dict[str, OptionCheck] = {
     "upsert": _check_upsert,
     "truncate": choice("truncate", "true", "false"),
     "from_table": any_text,
-    "retention": check_retention,
+    "retention": Option(check_retention, "Delete rows whose `time` is older than this", since="0.4.0"),
 }

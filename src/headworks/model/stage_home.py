@@ -27,13 +27,6 @@ class StageHome(msgspec.Struct, frozen=True):
     shared_problem: str = ""  # why `shared:` must not be used now
 
 
-def plain_table(address: Address) -> str:
-    """The table or topic, without the default schema and, in SQLite, without case."""
-    if address.kind == "sqlite":
-        return address.name.lower().removeprefix("main.")
-    return address.name.removeprefix("public.") if address.kind == "postgresql" else address.name
-
-
 def plain_location(address: Address) -> str:
     """The server or path, normalized and without credentials."""
     return posixpath.normpath(strip_credentials(address.place).removeprefix(f"{address.kind}://"))

@@ -13,6 +13,7 @@ Read next: `headworks/connectors/`, which parses addresses; `headworks/stage/`, 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Annotated, Literal, NamedTuple
 from urllib.parse import quote
 
@@ -33,7 +34,7 @@ READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was c
 FORMAT_FIELD = "$format"  # the entry of `StageSpec.fields` that stores the key `format`
 UNSENT_INCIDENT = "unsent incident: "  # starts the log line of an incident that the system process has not received
 QUERY_FACT, MIXED_QUERIES = "query", "mixed"  # a key in the memory of a stage, and its value after an edit
-FILE_KINDS = ("parquet", "s3")  # the targets that are archives
+STAGE_VARIABLE = "HEADWORKS_STAGE"
 _TO = ".to."  # between stage and target
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
 _LIKE_SHARED = re.compile(rf"\s*{SHARED}\s*[:/][\s:/]*(.*)", re.IGNORECASE | re.DOTALL)
@@ -178,6 +179,16 @@ class Address(NamedTuple):
         return self.kind in ("topic", "kafka")
 
     @property
+    def is_platform_topic(self) -> bool:
+        """Whether it is a topic of the platform, addressed by its name alone."""
+        return self.kind == "topic"
+
+    @property
+    def is_remote_topic(self) -> bool:
+        """Whether it is a topic that is addressed with its cluster, or with `shared:`."""
+        return self.kind == "kafka"
+
+    @property
     def is_shared(self) -> bool:
         """Whether it is `shared:TOPIC`."""
         return self.kind == "kafka" and self.place == SHARED
@@ -200,6 +211,11 @@ class Address(NamedTuple):
             return f"{SHARED}:{self.name}" if self.is_shared else f"kafka://{place}/{self.name}"
         table = f"?tables={self.options['tables']}" if "tables" in self.options else self.name and f"?table={self.name}"
         return f"{self.kind}:{'//' * self.place.startswith(self.kind + '://')}{place}{table}"
+
+
+def stage_in(environment: Mapping[str, str]) -> StageSpec:
+    """The spec in the environment of a stage's run, in which all variables are resolved."""
+    return msgspec.json.decode(environment[STAGE_VARIABLE], type=StageSpec)
 
 
 def group_of(stage: str, target: Address) -> str:

@@ -9,14 +9,12 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
-import msgspec
-
-from headworks.connectors.table import TARGETS, connectors_of
+from headworks.connectors.table import ARCHIVE_KINDS, LOCAL_ARCHIVE_KINDS, TARGETS, connectors_of
 from headworks.errors import NotFound, Refused
 from headworks.extras import install_command, is_installed
 from headworks.foundation.durations import duration
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import FILE_KINDS, Address, StageSpec, group_of, without_topic_options
+from headworks.model.stages import Address, StageSpec, group_of, stage_in, without_topic_options
 from headworks.names import short, split_app
 from headworks.streams.client.interface import KafkaClient
 
@@ -27,13 +25,13 @@ if TYPE_CHECKING:  # these need an extra
 
 
 def archive_stages(platform: PlatformSpec, kind: str = "") -> dict[str, UnitSpec]:
-    """The stages with a target of this kind, or of any in `FILE_KINDS`, by short name."""
+    """The stages with a target of this kind, or of any in `ARCHIVE_KINDS`, by short name."""
     return {short(key): unit for key, unit in platform.units.items() if unit.stage and _targets(unit.stage, kind)}
 
 
 def archive_of_topic(home: Path, platform: PlatformSpec, topic: str) -> ParquetArchive | None:
     """The archive to which a stage copies the topic unchanged. A directory is preferred to a bucket."""
-    for kind in FILE_KINDS:
+    for kind in sorted(ARCHIVE_KINDS, key=lambda kind: kind not in LOCAL_ARCHIVE_KINDS):
         for _, unit in sorted(archive_stages(platform, kind).items()):
             if unit.stage and without_topic_options(unit.stage.source) == topic and not unit.stage.changes_records:
                 return ParquetArchive(home, platform, unit, kind)
@@ -47,12 +45,13 @@ class ParquetArchive:
         from headworks.system.runs.spawn_request import Installation, expand
 
         launch = expand(Installation(str(home), secret=b""), platform, unit, f"{unit.full_name}#0")
-        stage, name = msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec), short(unit.full_name)
+        stage, name = stage_in(launch.env), short(unit.full_name)
         targets = _targets(stage, kind)
         if not targets or TARGETS[targets[0].kind].problem(targets[0]):
             raise Refused(f"cannot read {name}: its target address is invalid", hint=f"hw why {name}")
         self._name, self._target, self._directory = name, targets[0], launch.directory
-        if not is_installed(extra := self._target.kind):
+        extra = TARGETS[self._target.kind].scheme.extra
+        if extra and not is_installed(extra):
             message = f"cannot read {self._target.shown}: the extra `{extra}` is not installed"
             raise Refused(message, hint=install_command(extra))
         from headworks.stage.archives.origin import stage_origin
@@ -97,4 +96,4 @@ class ParquetArchive:
 
 
 def _targets(stage: StageSpec, kind: str) -> list[Address]:
-    return [address for _, address, _ in connectors_of(stage) if address.kind in ((kind,) if kind else FILE_KINDS)]
+    return [address for _, address, _ in connectors_of(stage) if address.kind in ((kind,) if kind else ARCHIVE_KINDS)]

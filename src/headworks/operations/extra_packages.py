@@ -94,12 +94,12 @@ def _missing(python: str, needed: Collection[str]) -> list[str]:
     if python == sys.executable:
         importlib.invalidate_caches()
         return sorted(extra for extra in needed if not extras.is_installed(extra))
-    modules = [module for extra in needed for module in extras.MODULES[extra]]
+    modules = [module for extra in needed for module in extras.modules_of(extra)]
     done = subprocess.run(
         [python, "-I", "-c", _FIND_MISSING, *modules], capture_output=True, text=True, check=False, encoding="utf-8"
     )
     absent = set(modules if done.returncode else done.stdout.split())
-    return sorted(extra for extra in needed if absent.intersection(extras.MODULES[extra]))
+    return sorted(extra for extra in needed if absent.intersection(extras.modules_of(extra)))
 
 
 def _incomplete(python: str, needed: Collection[str]) -> list[str]:

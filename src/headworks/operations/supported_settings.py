@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from headworks.client import Client
 from headworks.client.grant import as_platform
+from headworks.config.required_format import required_format
 from headworks.errors import Refused
-from headworks.model.home_format import FORMATS, required_format
+from headworks.model.home_format import FORMATS
 from headworks.model.specs import PlatformSpec
 
 UNREPORTED_FORMAT = FORMATS["0.4.0"]  # the last version that does not report its format

@@ -14,7 +14,6 @@ from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
 from headworks.connectors.declaration import Connector
-from headworks.connectors.kafka.declaration import UPLINK_CODEC
 from headworks.connectors.table import SOURCES, TARGETS, parse_address, write_interval_s
 from headworks.errors import Refused
 from headworks.extras import install_command
@@ -53,6 +52,7 @@ from headworks.unit.topics import Topics
 if TYPE_CHECKING:
     from headworks.records.sql.lookups import LookupRow
 
+UPLINK_CODEC = "gzip"  # the only one that all Kafka clients read without an additional library
 REQUEST_TIMEOUT_S = 5.0  # request timeout; the delivery then reports why it is waiting, and retries
 
 
@@ -210,7 +210,7 @@ def _dead_letters_of(route: Route) -> DeadLetters:
     """Dead letters go to the cluster of a source topic, otherwise to that of the platform."""
     client = connect(cluster_of(route.source) or platform_cluster(), REQUEST_TIMEOUT_S)
     is_external = ClusterConnection.from_environment() is not None
-    is_unlisted = route.source.kind == "kafka" or (is_external and route.source.name not in Topics().specs)
+    is_unlisted = route.source.is_remote_topic or (is_external and route.source.name not in Topics().specs)
     report = route.report if is_unlisted else None
     marker = TABLE if SOURCES[route.source.kind].replayable else BEFORE_TOPIC
     return DeadLetters(client, route.source_group, marker="" if route.source.in_kafka else marker, report=report)
@@ -221,9 +221,9 @@ def cluster_of(address: Address) -> ClusterAddress | None:
     if address.is_shared:
         migrated = ClusterConnection.from_environment(prefix=SHARED_PREFIX)
         return migrated or os.environ.get("HEADWORKS_SHARED_BOOTSTRAP") or platform_cluster()
-    if address.kind == "kafka":
+    if address.is_remote_topic:
         return address.place
-    return platform_cluster() if address.kind == "topic" else None
+    return platform_cluster() if address.is_platform_topic else None
 
 
 def platform_cluster() -> ClusterAddress:

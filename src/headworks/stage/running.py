@@ -18,7 +18,7 @@ import msgspec
 from headworks.connectors.table import parse_address
 from headworks.errors import Error, Refused
 from headworks.model.report_limits import DETAIL_MAX
-from headworks.model.stages import StageSpec, TargetState, group_of
+from headworks.model.stages import STAGE_VARIABLE, StageSpec, TargetState, group_of, stage_in
 from headworks.native import signals
 from headworks.native.clocks import reload_time_zone
 from headworks.native.polling import is_readable, ready
@@ -33,7 +33,6 @@ from headworks.stage.run_context import current_run
 from headworks.stage.watchdog import Watchdog
 from headworks.unit.calls import variable
 
-VARIABLE = "HEADWORKS_STAGE"
 REPORT_S = 1.0
 END_S = 8.0  # for the batches that are being written; less than the usual `stop.grace`
 
@@ -92,13 +91,13 @@ def run_stage(stopping: PollableEvent, before_start: Callable[[], None] = lambda
 
 def settings() -> StageSpec:
     """Read and validate the stage's spec from its environment."""
-    text = variable(VARIABLE)
-    os.environ.pop(VARIABLE, None)  # programs and plugins do not get its credentials
+    text = variable(STAGE_VARIABLE)
+    os.environ.pop(STAGE_VARIABLE, None)  # programs and plugins do not get its credentials
     if not text:
         raise Refused(
             "cannot run a stage outside a platform", hint="declare it under `stages:`; see `hw explain stages`"
         )
-    spec = msgspec.json.decode(text, type=StageSpec)
+    spec = stage_in({STAGE_VARIABLE: text})
     if spec.sql and (problem := stage_query_problem(spec.sql, spec.lookups)):  # its file has changed
         raise Refused(f"cannot use the query: {problem[0]}", hint="fix the query; no records are consumed until then")
     return spec

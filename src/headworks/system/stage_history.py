@@ -19,7 +19,7 @@ from headworks.foundation.addresses import strip_credentials
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.specs import UnitSpec
-from headworks.model.stage_home import SourceChange, StageHome, plain_location, plain_table
+from headworks.model.stage_home import SourceChange, StageHome, plain_location
 from headworks.nodes import topic_location
 from headworks.streams.epochs import Epoch, with_new_epoch
 from headworks.system import stage_memory
@@ -108,7 +108,7 @@ def _legacy_change(history: StageHistory, unit: UnitSpec) -> SourceChange | None
 
 
 def _source_parts(source: str) -> tuple[str, str]:
-    from headworks.connectors.table import parse_address
+    from headworks.connectors.table import parse_address, plain_table
 
     try:
         address = parse_address(source)

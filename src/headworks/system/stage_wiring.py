@@ -8,13 +8,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
-import msgspec
-
 from headworks.connectors.declaration import UNRESOLVED
 from headworks.connectors.table import parse_address
 from headworks.errors import Error
 from headworks.model.specs import PlatformSpec
-from headworks.model.stages import StageSpec, group_of, stage_of_group, target_of_group
+from headworks.model.stages import group_of, stage_in, stage_of_group, target_of_group
 from headworks.system.runs.spawn_request import Installation, expand
 
 
@@ -33,7 +31,7 @@ def resolved_wiring(home: str, platform: PlatformSpec, wiring: Mapping[str, str]
             continue
         with suppress(Error, ValueError):
             launch = expand(Installation(home, secret=b""), platform, unit, f"{unit.full_name}#0")
-            targets = msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec).targets
+            targets = stage_in(launch.env).targets
             groups = [group_of(name, parse_address(target)) for target in targets]
             source = next(source for group, source in wiring.items() if stage_of_group(group) == name)
             resolved = {group: topic for group, topic in resolved.items() if stage_of_group(group) != name}

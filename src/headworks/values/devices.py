@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from headworks.connectors.table import SOURCES
 from headworks.foundation import files
 from headworks.foundation.redact import Redactor
 from headworks.model.device_readings import DeviceUpdate, LatestRecord, LatestRecords
@@ -202,10 +203,9 @@ def _readings(record: LatestRecord, header: DeviceUpdate) -> Iterator[DeviceRead
     units = header.units
     if "value" in fields and isinstance(fields.get("unit"), str):
         units = units | {"value": fields.pop("unit")[:TEXT_CHARS_MAX]}
-    if header.source == "opc.tcp" and fields.keys() >= {"value", "text", "status"}:
-        del fields["text" if fields["text"] is None else "value"]
-        if quality == "good":
-            del fields["status"]
+    if source := SOURCES.get(header.source):
+        for name in source.hidden_fields(fields, quality):
+            del fields[name]
     values = dict(islice(_flattened(fields), READINGS_MAX))
     if quality == "bad" and None in values.values():
         quality = "good"

@@ -20,8 +20,8 @@ import msgspec
 import pytest
 
 from headworks.client import Client
+from headworks.config.required_format import required_format
 from headworks.model.digests import config_digest
-from headworks.model.home_format import required_format
 from headworks.model.specs import PlatformSpec
 from headworks.streams.address import read
 from headworks.streams.client.connect import connect

@@ -10,9 +10,9 @@ from headworks.cli.plan_output import plan_lines, plan_response
 from headworks.cli.text import Display
 from headworks.config import Checks, ConfigError, load, plan
 from headworks.config.deployed_app import PlatformContext, load_app
+from headworks.config.required_format import required_format
 from headworks.model.codec import decode_state, encode_entry
 from headworks.model.digests import run_digest
-from headworks.model.home_format import required_format
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import State

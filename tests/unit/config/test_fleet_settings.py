@@ -9,9 +9,10 @@ import pytest
 from headworks.config.building.host_checks import Checks
 from headworks.config.deployed_app import PlatformContext, load_app
 from headworks.config.reading.diagnostics import ConfigError
+from headworks.config.required_format import required_format
 from headworks.config.run_environment import RunFacts, expand_unit
 from headworks.errors import Refused
-from headworks.model.home_format import FORMATS, required_format
+from headworks.model.home_format import FORMATS
 from headworks.model.specs import PlatformSpec, UnitSpec
 
 

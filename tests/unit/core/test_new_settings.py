@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.config import plan
+from headworks.config.required_format import required_format
 from headworks.model.compatibility import NewValues, Since
 from headworks.model.digests import config_digest, run_digest
-from headworks.model.home_format import required_format
 from headworks.model.proxy import ServiceProxy
 from headworks.model.resource_limits import ResourceLimits
 from headworks.model.specs import PlatformSpec, Probe, TopicSpec, UnitSpec

@@ -103,7 +103,7 @@ def test_the_users_own_environment_is_left_alone(prefix, tmp_path):
 
 
 def test_no_hint_installs_the_name_headworks():
-    assert all(extras.requirements(extra) for extra in extras.MODULES)
+    assert all(extras.requirements(extra) for extra in extras.all_extras())
     sources = Path(headworks.__file__).parent.rglob("*.py")
     assert not [path for path in sources if re.search(r"pip install '?headworks", path.read_text())]
 

@@ -19,7 +19,7 @@ from support.config import loaded_from
 
 def test_connectors_require_known_extras() -> None:
     for connector in (*SOURCES.values(), *TARGETS.values()):
-        assert connector.scheme.extra in ("", *extras.MODULES)
+        assert connector.scheme.extra in ("", *extras.all_extras())
 
 
 @pytest.mark.parametrize(("setting", "default_s"), [("", 1.0), ("commit_interval: 10s", 10.0)])

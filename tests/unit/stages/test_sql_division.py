@@ -11,8 +11,8 @@ from typing import Any
 import duckdb
 import pytest
 
+from headworks.config.required_format import settings_in_use
 from headworks.model.alert_rules import RuleSpec
-from headworks.model.home_format import settings_in_use
 from headworks.model.specs import PlatformSpec, TopicSchema, TopicSpec
 from headworks.model.stages import StageSpec
 from headworks.records.conversion import RecordConverter

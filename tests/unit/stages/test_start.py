@@ -33,7 +33,7 @@ def test_a_stage_is_ready_once_it_reports_readiness(tmp_path: Path) -> None:
 def test_a_missing_extra_is_reported(extra: str, package: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HEADWORKS_BOOTSTRAP", "127.0.0.1:1")  # it fails before connecting
     monkeypatch.setitem(sys.modules, package, None)
-    for module in [name for name in sys.modules if name.startswith("headworks.stage.") and f".{extra}" in name]:
+    for module in [name for name in sys.modules if name.startswith(f"headworks.connectors.{extra}.runtime.")]:
         monkeypatch.delitem(sys.modules, module)
     with pytest.raises(Refused, match=f"the package {package} is not installed") as refused:
         deliveries_of(StageSpec("raw", (target,)), 1, threading.Event())

@@ -7,7 +7,6 @@ import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from urllib.parse import unquote
 
 from headworks.model.specs import UnitSpec
 from headworks.operations.backup.selection import TOPS
@@ -38,10 +37,12 @@ class LiveData:
 
 def stage_paths(unit: UnitSpec) -> Iterator[str]:
     """The databases and archives that a stage reads or writes, relative to its directory. Lookups are not data."""
+    from headworks.connectors.table import local_path
+
     for address in (unit.stage.source, *unit.stage.targets) if unit.stage else ():
         expanded = re.sub(r"\$\{([^}]*)\}", lambda reference: unit.vars.get(reference[1], reference[0]), address)
-        if match := re.match(r"(?:sqlite|parquet):(?!s3:)([^?]+)", expanded):
-            yield unquote(match[1])
+        if path := local_path(expanded):
+            yield path
 
 
 def _is_database(path: str) -> bool:

@@ -202,14 +202,14 @@ def _line(record: Record, display: Display) -> str:
 def _newest(cli: CliContext, source: Address, limit: int, *, moves: bool) -> _Sample:
     """The latest records of a topic. `moves`: the stage uses the shared topics on every node."""
     declared = None
-    if source.kind == "kafka" and not source.is_shared:
+    if source.is_remote_topic and not source.is_shared:
         with connect(source.place) as cluster:
             latest = newest_records(cluster, source.name, limit)
     else:
         with connected(cli.client(), shared=source.is_shared or moves) as (cluster, topics_info):
             latest = newest_records(cluster, source.name, limit)
             declared = TopicReader(cli.client(), source.name, topics_info).spec
-    topics = {source.name: declared} if declared and source.kind == "topic" else {}
+    topics = {source.name: declared} if declared and source.is_platform_topic else {}
     return _Sample([record for _, record in latest], topics)
 
 

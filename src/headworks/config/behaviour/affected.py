@@ -10,19 +10,16 @@ import re
 from collections.abc import Callable, Collection, Iterator
 from pathlib import PurePath
 
-from headworks.connectors.table import parse_address
+from headworks.connectors.declaration import Connector
+from headworks.connectors.table import SOURCES, TARGETS, connector_by_prefix, parse_address
 from headworks.model.offsite import RECIPE
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage_graph import capture_before
+from headworks.model.stages import is_topic
 from headworks.records.sql.text import tokens_of
 
 TOPIC = "topic "
 PLATFORM = "the platform"
-HTTP = ("http", "https")
-MQTT = ("mqtt", "mqtts")
-LIVE = (*HTTP, *MQTT, "modbus", "opc.tcp", "webhook")
-_TABLES = ("sqlite", "postgresql")
-_TYPED_TARGETS = (*_TABLES, "parquet", "s3")
 _COMPARISONS = frozenset({"<", ">", "=", "between", "in", "is", "like", "case"})
 Selector = Callable[[PlatformSpec], list[str]]
 
@@ -37,23 +34,46 @@ def units(is_affected: Callable[[UnitSpec], object]) -> Selector:
     return lambda platform: [name for name, unit in platform.units.items() if is_affected(unit)]
 
 
-def _ends(unit: UnitSpec, key: str) -> Iterator[tuple[str, Collection[str]]]:
-    """The scheme and option names of a stage's `from` or `to`. Variables can make an address unparsable."""
+def _ends(unit: UnitSpec, key: str) -> Iterator[tuple[Connector, Collection[str]]]:
+    """The connector and option names of a stage's `from` or `to`. Variables can make an address unparsable."""
     if unit.stage is None:
         return
+    table = SOURCES if key == "from" else TARGETS
     for text in (unit.stage.source,) if key == "from" else unit.stage.targets:
         try:
             address = parse_address(text)
         except ValueError:
             options = re.findall(r"(\w+)=", text)
-            yield "postgresql" if "table" in options else text.partition(":")[0], options
+            if connector := connector_by_prefix(table, text):
+                yield connector, options
+            elif "table" in options:
+                yield from ((database, options) for database in filter(_is_table, table.values()))
         else:
-            yield address.kind, address.options
+            if address.kind in table:
+                yield table[address.kind], address.options
 
 
-def has_end(unit: UnitSpec, key: str, schemes: Collection[str], *, unless: str = "") -> bool:
-    """Whether a stage's `from` or `to` has one of the schemes, without the option `unless`."""
-    return any(scheme in schemes and unless not in options for scheme, options in _ends(unit, key))
+def has_end(unit: UnitSpec, key: str, matches: Callable[[Connector], object], *, unless: str = "") -> bool:
+    """Whether a stage's `from` or `to` has a matching connector, without the option `unless`."""
+    return any(matches(connector) and unless not in options for connector, options in _ends(unit, key))
+
+
+def uses_default(unit: UnitSpec, key: str, option: str) -> bool:
+    """Whether the connector of a stage's `from` or `to` has an option that the address does not set."""
+    return has_end(unit, key, lambda connector: option in connector.options, unless=option)
+
+
+def has_live_source(unit: UnitSpec) -> bool:
+    """Whether the source of a stage cannot be replayed. Its only target is then a topic."""
+    return has_end(unit, "from", lambda source: not source.replayable)
+
+
+def _is_table(connector: Connector) -> bool:
+    return connector.scheme.is_database
+
+
+def _has_columns(connector: Connector) -> bool:
+    return connector.scheme.is_database or bool(connector.archive)
 
 
 def query_matches(unit: UnitSpec, pattern: str) -> bool:
@@ -63,17 +83,17 @@ def query_matches(unit: UnitSpec, pattern: str) -> bool:
 
 
 def _reads_untyped_records(unit: UnitSpec) -> bool:
-    return unit.stage is not None and not unit.stage.fields and not has_end(unit, "from", _TABLES)
+    return unit.stage is not None and not unit.stage.fields and not has_end(unit, "from", _is_table)
 
 
 def stores_untyped_time(unit: UnitSpec) -> bool:
     """Whether a field `time` can reach a table without a declared type."""
-    return _reads_untyped_records(unit) and has_end(unit, "to", _TABLES)
+    return _reads_untyped_records(unit) and has_end(unit, "to", _is_table)
 
 
 def reads_bare_numbers(unit: UnitSpec) -> bool:
     """Whether the type of a payload that is not an object matters."""
-    return _reads_untyped_records(unit) and (query_matches(unit, r"\bvalue\b") or has_end(unit, "to", _TYPED_TARGETS))
+    return _reads_untyped_records(unit) and (query_matches(unit, r"\bvalue\b") or has_end(unit, "to", _has_columns))
 
 
 def reads_placeholders(unit: UnitSpec) -> bool:
@@ -81,19 +101,20 @@ def reads_placeholders(unit: UnitSpec) -> bool:
     computes = query_matches(
         unit, r"[-+/%<>]|\*(?!\s*(from\b|[,)]))|=\s*\d|\b(between|in|sum|avg|total|min|max|round|abs)\b"
     )
-    return _reads_untyped_records(unit) and (computes or has_end(unit, "to", _TYPED_TARGETS))
+    return _reads_untyped_records(unit) and (computes or has_end(unit, "to", _has_columns))
 
 
 def reads_local_times(unit: UnitSpec) -> bool:
     """Whether a stage parses times in a zone other than UTC."""
-    reads_times = query_matches(unit, r"\bas\s+\W?time\b") or has_end(unit, "to", ("postgresql",))
+    has_time_columns = has_end(unit, "to", lambda target: "epoch" in target.options)
+    reads_times = query_matches(unit, r"\bas\s+\W?time\b") or has_time_columns
     return reads_times and unit.env.get("TZ", unit.zone) != "UTC"
 
 
 def delays_commits(unit: UnitSpec) -> bool:
     """Whether a live source has a target without `every`."""
-    is_live = has_end(unit, "from", (*HTTP, *MQTT, "modbus"))
-    return is_live and any("every" not in options for _, options in _ends(unit, "to"))
+    can_wait = has_end(unit, "from", lambda source: source.commit_interval_s)
+    return can_wait and uses_default(unit, "to", "every")
 
 
 def may_share_worker(unit: UnitSpec) -> bool:
@@ -171,7 +192,7 @@ def replicas(is_affected: Callable[[UnitSpec], object] = bool) -> Selector:
 
 def deletes_filtered_rows(unit: UnitSpec) -> bool:
     """Whether a stage has a filter, and a table without the option `truncate`."""
-    return query_matches(unit, r"\b(where|join)\b") and has_end(unit, "to", _TABLES, unless="truncate")
+    return query_matches(unit, r"\b(where|join)\b") and has_end(unit, "to", _is_table, unless="truncate")
 
 
 def reads_device_times(unit: UnitSpec) -> bool:
@@ -179,12 +200,13 @@ def reads_device_times(unit: UnitSpec) -> bool:
     if unit.stage is None:
         return False
     is_in_payload = "time" in dict(unit.stage.fields) or unit.stage.payload_format == "influx"
-    return is_in_payload or has_end(unit, "from", ("opc.tcp",), unless="sample")
+    return is_in_payload or uses_default(unit, "from", "sample")
 
 
 def archives_topic(unit: UnitSpec) -> bool:
     """Whether a stage writes the records of a topic to Parquet files."""
-    return has_end(unit, "from", ("topic",)) and has_end(unit, "to", ("parquet", "s3"))
+    reads_topic = unit.stage is not None and is_topic(unit.stage.source)
+    return reads_topic and has_end(unit, "to", lambda target: target.archive)
 
 
 def is_offsite_backup(unit: UnitSpec) -> bool:

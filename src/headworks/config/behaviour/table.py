@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from headworks.config.behaviour import affected
-from headworks.config.behaviour.affected import HTTP, LIVE, MQTT, Selector, has_end, platform_if, units
+from headworks.config.behaviour.affected import Selector, has_end, platform_if, units, uses_default
 from headworks.model.triggers import Cron
 from headworks.records.sql.divisions import divides
 
@@ -57,32 +57,32 @@ CHANGES = {  # by the release that made them
         BehaviourChange(
             "HTTP stages",
             "HTTP 303 is success and 409 is a dead letter. To retry them, add `retry=303,409`.",
-            units(lambda unit: has_end(unit, "to", HTTP, unless="retry")),
+            units(lambda unit: uses_default(unit, "to", "retry")),
         ),
         BehaviourChange(
             "HTTP stages",
             "the eleventh rejected record in a row is an outage. To dead-letter more, raise `rejections`.",
-            units(lambda unit: has_end(unit, "to", HTTP, unless="rejections")),
+            units(lambda unit: uses_default(unit, "to", "rejections")),
         ),
         BehaviourChange(
             "HTTP stages",
             "a poller follows links to further pages. To read only the first, add `next=none`.",
-            units(lambda unit: has_end(unit, "from", HTTP, unless="next")),
+            units(lambda unit: uses_default(unit, "from", "next")),
         ),
         BehaviourChange(
             "HTTP stages",
             "webhook records have the request's query in the header `http.query`.",
-            units(lambda unit: has_end(unit, "from", ("webhook",))),
+            units(lambda unit: has_end(unit, "from", lambda source: source.check_listen)),
         ),
         BehaviourChange(
             "Modbus",
             "a request spans up to 20 unused addresses. To read only declared ones, add `gap=0`.",
-            units(lambda unit: has_end(unit, "from", ("modbus",), unless="gap")),
+            units(lambda unit: uses_default(unit, "from", "gap")),
         ),
         BehaviourChange(
             "MQTT stages",
             "messages that are repeated after a lost connection raise an incident.",
-            units(lambda unit: has_end(unit, "from", MQTT)),
+            units(lambda unit: has_end(unit, "from", lambda source: "qos" in source.options)),
         ),
         BehaviourChange(
             "stages",
@@ -183,12 +183,12 @@ CHANGES = {  # by the release that made them
         BehaviourChange(
             "live sources",
             "batches are compressed with gzip. To opt out, add `compression=none` to the target.",
-            units(lambda unit: has_end(unit, "from", LIVE) and has_end(unit, "to", ("topic",), unless="compression")),
+            units(lambda unit: affected.has_live_source(unit) and uses_default(unit, "to", "compression")),
         ),
         BehaviourChange(
             "missed input",
             "missed input fails `hw status --strict`. For a slow device, raise `every`.",
-            units(lambda unit: has_end(unit, "from", LIVE)),
+            units(affected.has_live_source),
         ),
         BehaviourChange(
             "blocked stages",

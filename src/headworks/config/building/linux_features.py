@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.variable_scopes import text_of
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode
+from headworks.connectors.declaration import Connector
+from headworks.connectors.table import SOURCES, connector_by_prefix
 from headworks.native import IS_WINDOWS, SYSTEM_NAME
 from headworks.native.files import is_valid_name
 from headworks.portability import linux_only
@@ -61,19 +63,21 @@ def refuse_linux_features(tree: MappingNode, report: Report) -> None:
     for section in _sections(tree, (*UNIT_SECTIONS, "classes")):
         for unit in section.entries.values():
             features = UNIT_FEATURES | (POSIX_FEATURES if IS_WINDOWS else {})
-            if _is_tcp_webhook(unit):  # it binds its own sockets
+            if source := _tcp_listener(unit):  # it binds its own sockets
                 del features["listen"]
-                features["instances"] = "several instances of a webhook"
+                features["instances"] = f"several instances of {source.scheme.title}"
             _refuse(unit, features, report)
     _check_names(_sections(tree, UNIT_SECTIONS), report)
     _check_names(_sections(tree, ("topics",)), report)
 
 
-def _is_tcp_webhook(unit: Node) -> bool:
+def _tcp_listener(unit: Node) -> Connector | None:
+    """The source of a stage, if it serves the `listen` addresses and they are all TCP."""
     if not isinstance(unit, MappingNode) or not isinstance(listen := unit.get("listen"), MappingNode):
-        return False
+        return None
     is_tcp = all(text_of(address).startswith("tcp://") for address in listen.entries.values())
-    return is_tcp and text_of(unit.get("from")).startswith("webhook:")
+    source = connector_by_prefix(SOURCES, text_of(unit.get("from")))
+    return source if is_tcp and source and source.check_listen else None
 
 
 def _check_names(sections: Iterator[MappingNode], report: Report) -> None:

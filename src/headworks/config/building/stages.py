@@ -24,9 +24,7 @@ from headworks.config.reading.variables import VariableError, expand
 from headworks.config.schema.stages import Stage
 from headworks.connectors.declaration import COMMIT_INTERVAL_S, UNRESOLVED
 from headworks.connectors.fields import check_fields
-from headworks.connectors.http.declaration import WEBHOOK, listen_problem
-from headworks.connectors.mqtt.declaration import hides_refusals
-from headworks.connectors.table import SOURCES, TARGETS, parse_address
+from headworks.connectors.table import SOURCES, TARGETS, connector_by_prefix, parse_address
 from headworks.errors import Error
 from headworks.foundation.durations import duration_text
 from headworks.model.limits import ARGUMENT_BYTES_MAX, NAME
@@ -150,8 +148,9 @@ def _check_distinct(declared: Declared, source: str, targets: Sequence[str]) -> 
             "choose a different target",
         )
     if len(set(map(_destination, names))) < len(names):
-        has_urls = sum(name.startswith(("http:", "https:")) for name in names) > 1
-        hint = "use a separate stage for each URL of a server" if has_urls else "list each target once"
+        connectors = (connector_by_prefix(TARGETS, name) for name in names)
+        hints = [connector.duplicate_hint for connector in connectors if connector and connector.duplicate_hint]
+        hint = hints[0] if len(hints) > 1 else "list each target once"
         declared.refuse(("to",), "duplicate target", hint)
     elif duplicate := next((name for name in names if f"{SHARED}:{name}" in names), None):
         message = f"`{duplicate}` and `{SHARED}:{duplicate}` are the same topic unless the node has its own topics"
@@ -184,15 +183,15 @@ def _check_live_source(declared: Declared, settings: Stage, source: str, targets
         connector = SOURCES[parse_with_placeholders(source).kind]
         if connector.replayable:
             return
-        if connector is WEBHOOK:
+        if connector.check_listen is not None:
             sockets = [declared.text(text, "listen", name) for name, text in settings.listen.items()]
-            if problem := listen_problem(
+            if problem := connector.check_listen(
                 parse_with_placeholders(source), sockets, is_published=bool(settings.publish or settings.proxy)
             ):
                 declared.refuse(("from",), problem.message, problem.hint)
         reason = f"`{connector.scheme.name}:` cannot be replayed"
         hint = "write to one topic, and add a second stage that reads it"
-        if len(targets) > 1 or any(parse_with_placeholders(target).kind != "topic" for target in targets):
+        if len(targets) > 1 or any(not parse_with_placeholders(target).is_platform_topic for target in targets):
             declared.refuse(("to",), f"{reason}, so the target must be a single topic of the platform", hint)
         elif not connector.commit_interval_s and any(
             "every" in parse_with_placeholders(target).options for target in targets
@@ -248,9 +247,8 @@ def _address(declared: Declared, written: str, *path: str | int) -> str:
         return text
     for name in sorted(address.options.keys() - connector.options.keys()):
         declared.warn(path, f"the option `{name}` has no effect on a {role}", "remove it")
-    if role == "target" and hides_refusals(address):
-        message = "MQTT 3.1.1 cannot report a message that the broker refuses, so it would be lost"
-        declared.warn(path, message, "remove `version` if the broker supports MQTT 5, or check its access control list")
+    if warning := connector.warn(address):
+        declared.warn(path, warning.message, warning.hint)
     declared.deprecate_tls_options(path, address.options)
     unresolved = [name for name in address.options if re.search(rf"[?&#]{re.escape(name)}=[^&]*\$\{{", text)]
     if problem := connector.problem(address, unresolved):

@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Any, NamedTuple
 
+from headworks.connectors.table import SCHEMES
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
 from headworks.model.changes import Risk
@@ -18,8 +19,10 @@ _UNIT = r"(?:services|tasks|stages)\.[^.]+\."
 _PROXY = rf"(?:{_UNIT}proxy|console\.https)\."
 _TOPIC = r"topics\..+\."
 _RETENTION = re.compile(r"[?&]retention=([^&]+)")
+_TLS_CONNECTORS = "|".join(re.escape(name) for name, scheme in SCHEMES.items() if scheme.is_encrypted)
 _ENCRYPTED = re.compile(
-    r"\b(?:https|mqtts|smtps|rediss|wss)://|sslmode=(?:require|verify)|tls=(?:1|true)|security=sign", re.IGNORECASE
+    rf"\b(?:{_TLS_CONNECTORS}|smtps|rediss|wss)://|sslmode=(?:require|verify)|tls=(?:1|true)|security=sign",
+    re.IGNORECASE,
 )
 _LOOPBACK = ("127.", "localhost", "[::1]", "::1")
 

@@ -14,6 +14,7 @@ from headworks.config.reading.layers import MAIN
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage
 from headworks.connectors.declaration import split_options
+from headworks.connectors.table import SOURCES, connector_by_prefix
 from headworks.connectors.table_sources import CAPTURE
 from headworks.model.bindings import bound
 from headworks.model.provisions import REPLICATED, Binding, Client, Provision
@@ -158,7 +159,8 @@ def _warn_of_unread_brokers(declared: Declared, service: str, provision: Provisi
     """The members of a replicated MQTT service are independent, and a stage reads the one on its node."""
     node = declared.settings.node
     is_on_every_node = node is not None and EVERY in node
-    if provision.node == REPLICATED and provision.address.startswith("mqtt:") and not is_on_every_node:
+    source = connector_by_prefix(SOURCES, provision.address)
+    if provision.node == REPLICATED and source and source.scheme.has_independent_servers and not is_on_every_node:
         message = f"this stage reads only one of the brokers of `{short(service)}`"
         declared.warn(("from",), message, "deploy it in an app with `node: every`")
 

@@ -187,8 +187,8 @@ def check_external(programs: Programs, path: str) -> None:
 
 def check_extra(programs: Programs, checks: Checks) -> None:
     """Raise Refused unless the recipe's Python packages are installed."""
-    if programs.extra not in ("", *extras.MODULES):
-        raise Refused(f"Headworks has no extra `{programs.extra}`", hint=f"available: {', '.join(extras.MODULES)}")
+    if programs.extra not in ("", *extras.all_extras()):
+        raise Refused(f"Headworks has no extra `{programs.extra}`", hint=f"available: {', '.join(extras.all_extras())}")
     is_usable = extras.is_available if programs.extra == "patroni" else extras.is_installed  # see `unit_extras`
     if programs.extra and checks.machine and not is_usable(programs.extra):
         hint = f"run `{extras.install_command(programs.extra)}` on each of its nodes"

@@ -5,6 +5,7 @@ Read next: `config/building/stages.py`, then `headworks/stage/`.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Annotated
 
 from pydantic import Field
@@ -13,8 +14,15 @@ from headworks.config.schema.field_types import Boolean, Command, Constant, Dura
 from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.units import Service
+from headworks.connectors.declaration import Connector
+from headworks.connectors.table import SOURCES, TARGETS
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import LateRecords, PayloadFormat, StageSpec, Start, StateSpec
+
+
+def _address_forms(connectors: Mapping[str, Connector]) -> str:
+    schemes = (connector.scheme for connector in connectors.values())
+    return ", ".join(dict.fromkeys(f"`{scheme.form or scheme.name + ':'}` for {scheme.title}" for scheme in schemes))
 
 
 class StageState(Section):
@@ -41,18 +49,13 @@ class Stage(Service):
     from_: Text | None = Field(
         default=None,
         alias="from",
-        description="The source: a topic, `kafka://HOST:PORT/TOPIC` for an external topic, "
-        "`postgresql://HOST/DATABASE?table=NAME&by=COLUMN` or `sqlite:FILE?table=NAME&by=COLUMN` for a "
-        "table, or `shared:TOPIC` for a cluster-wide topic on a node that has its own topics. "
-        "`mqtt://HOST/FILTER` subscribes to MQTT, `modbus://HOST/UNIT` polls a device, "
-        "`opc.tcp://HOST` subscribes to OPC UA, `webhook:/PATH` receives HTTP requests, and "
-        "`https://HOST/PATH#every=1m` polls a URL. Required, here "
-        "or in the class.",
+        description=f"The source: {_address_forms(SOURCES)}. A table also needs `&by=COLUMN`. `shared:TOPIC` is a "
+        "cluster-wide topic on a node that has its own topics. Required, here or in the class.",
     )
     to: Annotated[list[Text], one_or_many] = Field(
         default=[],
-        description="The target or a list of targets, addressed as in `from`. Every target receives all records, and a "
-        "slow target does not delay the others. Required, here or in the class.",
+        description=f"The target or a list of targets: {_address_forms(TARGETS)}. Every target receives all records, "
+        "and a slow target does not delay the others. Required, here or in the class.",
     )
     fields: dict[str, Text] = Field(
         default={},

@@ -158,7 +158,7 @@ def _validate_webhook(address: Address) -> Problem | None:
     return _missing_option(address)
 
 
-def listen_problem(address: Address, sockets: Collection[str], *, is_published: bool) -> Problem | None:
+def _check_listen(address: Address, sockets: Collection[str], *, is_published: bool) -> Problem | None:
     """Check the `listen` addresses of a stage with a webhook."""
     if not sockets:
         return Problem("a webhook needs a socket", 'add `listen: {http: "tcp://127.0.0.1:8080"}`')
@@ -254,13 +254,17 @@ _TARGET_OPTIONS: dict[str, OptionCheck] = {
         _count("rejections", 999_999_999), "The most records in a row that become dead letters", f"`{REJECTIONS}`"
     ),
 }
-_SCHEMES = [Scheme(name, "HTTP", partial(_parse_url, name)) for name in ("http", "https")]
+_SCHEMES = [
+    Scheme(name, "HTTP", partial(_parse_url, name), form="https://HOST/PATH", is_encrypted=name == "https")
+    for name in ("http", "https")
+]
 WEBHOOK = Connector(
-    Scheme("webhook", "a webhook", _parse_webhook),
+    Scheme("webhook", "a webhook", _parse_webhook, form="webhook:/PATH"),
     "headworks.connectors.http.runtime.webhook:WebhookSource",
     _WEBHOOK_OPTIONS,
     _validate_webhook,
     guarantee="durable before the 200 response; a repeated request is stored again",
+    check_listen=_check_listen,
     replayable=False,
 )
 POLLERS = tuple(
@@ -284,6 +288,7 @@ TARGETS = tuple(
         _validate_url,
         guarantee="at least once, in order within a partition",
         transactional=False,
+        duplicate_hint="use a separate stage for each URL of a server",
     )
     for scheme in _SCHEMES
 )

@@ -1,6 +1,6 @@
 """Topics of the platform, of all nodes (`shared:`) and of other Kafka clusters.
 
-Implemented in `stage/kafka/topics.py` and `stage/kafka/topic_target.py`.
+The stage engine itself is built on topics, so the code is in `stage/kafka/topics.py` and `topic_target.py` beside it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from headworks.streams.kafka.connection import CHECK_HOST, MECHANISMS, PROPERTIE
 
 KAFKA_PORT = 9092
 CODECS = ("gzip", "zstd", "lz4", "snappy", "none")
-UPLINK_CODEC = "gzip"  # the only one that all Kafka clients read without an additional library
 SETTINGS = (PROTOCOL, CHECK_HOST, *PROPERTIES.values())  # passed to librdkafka
 
 
@@ -70,19 +69,24 @@ def _validate_connection(address: Address) -> Problem | None:
 
 
 _SLOTS = "headworks.stage.positions.topic_slots:TopicSlots"
-TOPIC = Scheme("topic", "a topic", _parse_topic, slots=_SLOTS)
-KAFKA = Scheme("kafka", "Kafka", _parse_kafka, extra="kafka", slots=_SLOTS)
+TOPIC = Scheme("topic", "a topic", _parse_topic, slots=_SLOTS, form="NAME")
+KAFKA = Scheme("kafka", "Kafka", _parse_kafka, extra="kafka", slots=_SLOTS, form="kafka://HOST:PORT/TOPIC")
 _GUARANTEE = "exactly once, within the topic's retention"
 SOURCES = (
     Connector(TOPIC, "headworks.stage.kafka.topics:create_source", guarantee=_GUARANTEE),
     Connector(KAFKA, "headworks.stage.kafka.topics:create_source", validate=_validate_connection, guarantee=_GUARANTEE),
 )
+_IMMUTABLE = "topics are immutable, so other readers keep the old results"
 TARGETS = (
-    Connector(TOPIC, "headworks.stage.kafka.topic_target:create_target", {"compression": _codec}),
+    Connector(
+        TOPIC, "headworks.stage.kafka.topic_target:create_target", {"compression": _codec}, recompute_refusal=_IMMUTABLE
+    ),
     Connector(
         KAFKA,
         "headworks.stage.kafka.topic_target:create_target",
         {"compression": _codec},
         validate=_validate_connection,
+        recompute_refusal=_IMMUTABLE,
     ),
 )
+EXTRAS = {"kafka": ("confluent_kafka",)}

@@ -140,14 +140,16 @@ _OPTIONS = {
     "framing": Option(choice("framing", "rtu", "ascii"), "`rtu` or `ascii`", "Modbus TCP; serial `rtu`"),
 }
 SOURCE = polled_source(
-    Scheme("modbus", "Modbus", _parse, extra="modbus"),
+    Scheme("modbus", "Modbus", _parse, extra="modbus", form="modbus://HOST/UNIT"),
     "headworks.connectors.modbus.runtime.source:create_source",
     _validate,
     _check_fields,
 )._replace(
     options={**_OPTIONS, **_SERIAL_OPTIONS},
+    fields_since="0.2.0",
     more_extras=lambda address: ("serial",) if is_serial(address) else (),
     hosts=HOSTS,
     tags=TAGS,
 )
 SOURCES = (SOURCE,)
+EXTRAS = {"modbus": ("pymodbus",), "serial": ("serial",)}

@@ -39,10 +39,11 @@ def without_share(topics: str) -> str:
     return topics.split("/", 2)[-1] if topics.startswith("$share/") else topics
 
 
-def hides_refusals(target: Address) -> bool:
-    """Whether a target expects delivery, but its broker may acknowledge a message that it discards."""
-    options = target.options
-    return target.kind in ("mqtt", "mqtts") and options.get("version") == "3.1.1" and options.get("qos") != "0"
+def _warn_of_hidden_refusals(target: Address) -> Problem | None:
+    if target.options.get("version") != "3.1.1" or target.options.get("qos") == "0":
+        return None
+    message = "MQTT 3.1.1 cannot report a message that the broker refuses, so it would be lost"
+    return Problem(message, "remove `version` if the broker supports MQTT 5, or check its access control list")
 
 
 def _parse(scheme: str, text: str, declared: Collection[str]) -> Address:
@@ -97,7 +98,18 @@ def _check_version(value: str) -> Problem | None:
     return None if value in ("5", "3.1.1") else Problem(f"unsupported MQTT version `{value}`", "use 5 or 3.1.1")
 
 
-_SCHEMES = [Scheme(name, "MQTT", partial(_parse, name), extra="mqtt") for name in ("mqtt", "mqtts")]
+_SCHEMES = [
+    Scheme(
+        name,
+        "MQTT",
+        partial(_parse, name),
+        extra="mqtt",
+        form="mqtt://HOST/TOPIC",
+        is_encrypted=name == "mqtts",
+        has_independent_servers=True,
+    )
+    for name in ("mqtt", "mqtts")
+]
 _OPTIONS: dict[str, OptionCheck] = {
     "version": Option(_check_version, "`3.1.1` for older brokers", "`5`"),
     "qos": Option(choice("qos", "0", "1"), "`0` accepts that messages are lost during outages", "`1`"),
@@ -132,6 +144,8 @@ TARGETS = tuple(
         _validate_target,
         guarantee="at least once to the MQTT broker with QoS 1, in order within a partition",
         transactional=False,
+        warn=_warn_of_hidden_refusals,
     )
     for scheme in _SCHEMES
 )
+EXTRAS = {"mqtt": ("paho",)}

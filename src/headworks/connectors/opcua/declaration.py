@@ -82,19 +82,28 @@ def _check_fields(address: Address, fields: Mapping[str, str]) -> Iterator[Field
             yield FieldProblem(name, f"`{first}` has the same node id", "list each variable once")
 
 
+def _hidden_fields(fields: Mapping[str, object], quality: str) -> Collection[str]:
+    """A change has either a `value` or a `text`, and its `status` matters only if it is not good."""
+    if not fields.keys() >= {"value", "text", "status"}:
+        return ()
+    unused = "text" if fields["text"] is None else "value"
+    return (unused, "status") if quality == "good" else (unused,)
+
+
 SOURCE = Connector(
-    Scheme("opc.tcp", "OPC UA", _parse, extra="opcua"),
+    Scheme("opc.tcp", "OPC UA", _parse, extra="opcua", form="opc.tcp://HOST"),
     "headworks.connectors.opcua.runtime.source:OpcUaSource",
     {
         "every": Option(
             partial(_check_interval, "1m"), "The sampling and publishing interval, from `10ms` to `1m`", "`1s`"
         ),
         "namespace": Option(any_text, "The namespace URI of node ids without `ns=` or `nsu=`", "namespace 0"),
-        "subtree": Option(_check_node_id, "Read all variables below this node, instead of `fields`"),
+        "subtree": Option(_check_node_id, "Read all variables below this node, instead of `fields`", since="0.4.0"),
         "sample": Option(
             partial(_check_interval, "1d"),
             "Store rows of the latest values at this interval, up to `1d`",
             "each change",
+            since="0.4.0",
         ),
         "browse": Option(_check_node_id, "The node below which `hw stage try` lists variables", "`Objects`"),
         "certificate": Option(file_name, "The client's application certificate, in PEM or DER format"),
@@ -108,7 +117,9 @@ SOURCE = Connector(
     replayable=False,
     commit_interval_s=COMMIT_INTERVAL_S,
     check_fields=_check_fields,
+    hidden_fields=_hidden_fields,
     tags=TAGS,
     preview="headworks.connectors.opcua.runtime.source:preview",
 )
 SOURCES = (SOURCE,)
+EXTRAS = {"opcua": ("asyncua",)}

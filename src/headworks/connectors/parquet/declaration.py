@@ -6,6 +6,7 @@ from collections.abc import Collection
 
 from headworks.connectors.declaration import (
     Connector,
+    Option,
     Scheme,
     choice,
     file_path,
@@ -13,7 +14,6 @@ from headworks.connectors.declaration import (
     split_path,
 )
 from headworks.connectors.parquet import s3
-from headworks.connectors.retention import check_retention
 from headworks.model.stages import Address
 
 
@@ -28,12 +28,23 @@ def _parse(text: str, declared: Collection[str]) -> Address:
 
 DIRECTORY = Connector(
     Scheme(
-        "parquet", "Parquet", _parse, extra="parquet", slots="headworks.connectors.parquet.runtime.slots:ParquetSlots"
+        "parquet",
+        "Parquet",
+        _parse,
+        extra="parquet",
+        slots="headworks.connectors.parquet.runtime.slots:ParquetSlots",
+        form="parquet:DIRECTORY",
+        is_local=True,
     ),
     "headworks.connectors.parquet.runtime.target:create_target",
-    {"every": interval, "merge": choice("merge", "daily"), "retention": check_retention},
+    {
+        "every": interval,
+        "merge": Option(choice("merge", "daily"), "`daily` merges the files of each UTC day", since="0.4.0"),
+        "retention": s3.OPTIONS["retention"],
+    },
     single_instance="only one process can write to a directory",
     recompute="headworks.stage.recompute.archive_range:ArchiveRange",
     archive="headworks.connectors.parquet.runtime.target:open_archive",
 )
 TARGETS = (DIRECTORY, s3.TARGET)
+EXTRAS = {"parquet": ("pyarrow",), "s3": ("obstore", "pyarrow")}

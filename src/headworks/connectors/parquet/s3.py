@@ -67,16 +67,25 @@ OPTIONS: dict[str, OptionCheck] = {
     "region": Option(_region, "Region for request signing", "`us-east-1`"),
     "every": Option(interval, "Interval between commits. A commit also follows 200,000 records or 64 MiB", "`1h`"),
     "partition": Option(_partition, "`date` writes to `date=YYYY-MM-DD/`, by the UTC date of each record's timestamp"),
-    "retention": Option(check_retention, "Delete files whose newest record is older than this"),
+    "retention": Option(check_retention, "Delete files whose newest record is older than this", since="0.4.0"),
     "ca": Option(file_name, "PEM file with an additional trusted CA"),
     "session_token": Option(_session_token, "The token of a temporary key"),
     "credentials": Option(_credentials, "`aws` replaces `KEY:SECRET@` with the credential chain"),
 }
 TARGET = Connector(
-    Scheme("s3", "Parquet on S3", _parse, extra="s3", slots="headworks.connectors.parquet.runtime.s3_slots:S3Slots"),
+    Scheme(
+        "s3",
+        "Parquet on S3",
+        _parse,
+        extra="s3",
+        slots="headworks.connectors.parquet.runtime.s3_slots:S3Slots",
+        form="parquet:s3://KEY:SECRET@BUCKET/PREFIX/",
+    ),
     "headworks.connectors.parquet.runtime.s3_target:create_target",
     OPTIONS,
     _validate,
     single_instance="only one process can write a sequence of files",
     archive="headworks.connectors.parquet.runtime.s3_target:open_archive",
+    recompute_refusal="objects on S3 are not rewritten",
+    writing_options=("partition", "ca", "credentials", "session_token"),
 )

@@ -11,6 +11,8 @@ from headworks.connectors.table_sources import CAPTURE, TABLES, TABLES_MAX, key_
 from headworks.connectors.table_targets import NANOSECONDS, epoch_units
 from headworks.model.stages import Address
 
+_LOOPBACK = re.compile(r"^(127\.0\.0\.1|\[::1\])(?=:|$)")
+
 
 def _parse(text: str, declared: Collection[str]) -> Address:
     """Undeclared options are passed to libpq."""
@@ -20,6 +22,13 @@ def _parse(text: str, declared: Collection[str]) -> Address:
     if not (table := TABLES if TABLES in options else options.pop("table", "")):
         raise ValueError("the address has no table; use the form postgresql://writer@db/plant?table=readings")
     return Address("postgresql", f"postgresql:{url}", table, options)
+
+
+def _plain_server(text: str) -> str:
+    """Host names are not resolved."""
+    server, _, database = text.removeprefix("//").partition("/")
+    server = _LOOPBACK.sub("localhost", server.lower().removesuffix(":5432"))
+    return f"//{server}/{database}"
 
 
 def table_names(option: str) -> list[str]:
@@ -52,6 +61,10 @@ SCHEME = Scheme(
     slots=f"{_RUNTIME}.positions:postgresql_slots",
     locate=f"{_RUNTIME}.positions:locate_postgresql",
     lookup=f"{_RUNTIME}.lookup:create_lookup",
+    form="postgresql://HOST/DATABASE?table=NAME",
+    is_database=True,
+    plain_name=lambda table: table.removeprefix("public."),
+    plain_server=_plain_server,
 )
 _CAPTURING = Connector(
     SCHEME,
@@ -75,5 +88,7 @@ TARGETS = (
         {**table_targets.OPTIONS, "epoch": _check_epoch},
         table_targets.validate,
         recompute=f"{_RUNTIME}.recompute:create_range",
+        writing_options=("sslmode", "connect_timeout"),
     ),
 )
+EXTRAS = {"postgresql": ("psycopg",)}

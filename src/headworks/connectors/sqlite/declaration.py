@@ -26,6 +26,10 @@ SCHEME = Scheme(
     slots=f"{_RUNTIME}.positions:sqlite_slots",
     locate=f"{_RUNTIME}.positions:locate_sqlite",
     lookup=f"{_RUNTIME}.lookup:create_lookup",
+    form="sqlite:FILE?table=NAME",
+    is_local=True,
+    is_database=True,
+    plain_name=lambda table: table.lower().removeprefix("main."),
 )
 SOURCES = (
     Connector(

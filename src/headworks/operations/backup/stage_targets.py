@@ -1,4 +1,4 @@
-"""Reports the SQLite files and Parquet archives that stages write outside the directories of a backup."""
+"""Reports the files and directories that stages write outside the directories of a backup."""
 
 from __future__ import annotations
 
@@ -6,17 +6,13 @@ import os
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-import msgspec
-
-from headworks.connectors.table import connectors_of
+from headworks.connectors.table import TARGETS, connector_by_prefix, local_path
 from headworks.errors import Error
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stages import stage_in
 from headworks.names import short
 from headworks.operations.backup.report import Report
 from headworks.system.runs.spawn_request import Installation, expand
-
-FILE_SCHEMES = ("sqlite", "parquet")
 
 
 def report_stage_targets(home: Path, platform: PlatformSpec, roots: Collection[str], report: Report) -> None:
@@ -29,12 +25,16 @@ def report_stage_targets(home: Path, platform: PlatformSpec, roots: Collection[s
 
 
 def _target_paths(home: Path, platform: PlatformSpec, unit: UnitSpec) -> Iterator[str]:
-    if unit.stage is None or not any(target.startswith((*FILE_SCHEMES, "${")) for target in unit.stage.targets):
+    if unit.stage is None or not any(map(_may_be_local, unit.stage.targets)):
         return
     try:
         launch = expand(Installation(str(home.absolute()), secret=b""), platform, unit, f"{unit.full_name}#0")
     except (Error, OSError, ValueError, LookupError):  # the stage cannot start either, which is reported
         return
-    for key, address, _ in connectors_of(msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec)):
-        if key == "to" and address.kind in FILE_SCHEMES:
-            yield os.path.realpath(Path(launch.directory, address.place))
+    for path in filter(None, map(local_path, stage_in(launch.env).targets)):
+        yield os.path.realpath(Path(launch.directory, path))
+
+
+def _may_be_local(target: str) -> bool:
+    connector = connector_by_prefix(TARGETS, target)
+    return connector.scheme.is_local if connector else target.startswith("${")

@@ -12,7 +12,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
 from headworks.client import find_home
@@ -24,7 +23,7 @@ from headworks.config.run_environment import RunFacts, expand_unit
 from headworks.connectors.declaration import UNRESOLVED
 from headworks.home import apps_directory
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stages import StageSpec, stage_in
 from headworks.stage.offline.runner import OfflineStage
 from headworks.stage.transforms.decoding import REGISTRY_VARIABLE
 
@@ -60,7 +59,7 @@ class WorkingCopy(NamedTuple):
             path=os.environ.get("PATH", ""),
         )
         launch = expand_unit(unit, facts)
-        spec = msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec)
+        spec = stage_in(launch.env)
         return OfflineStage(unit.full_name, spec, launch.env, launch.directory)
 
     def isolated(self, name: str, home: str) -> OfflineStage:

@@ -12,9 +12,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.client import Client
+from headworks.connectors.table import ARCHIVE_KINDS
 from headworks.errors import Corrupt, NotFound
 from headworks.foundation.sizes import pluralize
-from headworks.model.stages import FILE_KINDS
 from headworks.native.files import link_file
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.archive_snapshot import ArchiveSnapshot
@@ -68,11 +68,11 @@ class TableCatalog:
     def files(self, schema: str, name: str) -> Files:
         """An unqualified name is a topic if that exists, and otherwise a stage."""
         directory, topics = Path(tempfile.mkdtemp(dir=self.scratch)), []
-        if schema not in ("", "shared", HISTORY, *FILE_KINDS):
+        if schema not in ("", "shared", HISTORY, *ARCHIVE_KINDS):
             raise NotFound(f"cannot find the table {schema}.{name}", hint=f'quote a name with dots: "{schema}.{name}"')
         if schema == HISTORY:
             return self._history(name, directory)
-        if schema not in FILE_KINDS:
+        if schema not in ARCHIVE_KINDS:
             with connected(self._client(), shared=schema == "shared") as (cluster, topics_info):
                 topics = [topic for topic in cluster.topics() if not topic.startswith("__")]
                 if name in topics or name in topics_info["topics"] or schema:

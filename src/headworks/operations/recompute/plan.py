@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from headworks.connectors.table import SOURCES, TARGETS, parse_address, shown_address
+from headworks.connectors.table import LOCAL_ARCHIVE_KINDS, SOURCES, TARGETS, parse_address, shown_address
 from headworks.errors import NotFound, Refused
 from headworks.model.stage_graph import downstream, reachable
 from headworks.model.stages import StageSpec, without_topic_options
@@ -18,9 +18,6 @@ from headworks.records.sql.state import LAST_OUTPUT
 from headworks.records.sql.statements import state_references
 from headworks.stage.recompute.messages import Job, Uncorrected
 from headworks.stage.recompute.ranges import keeps_time
-
-_IMMUTABLE = "topics are immutable, so other readers keep the old results"
-_REASONS = {"topic": _IMMUTABLE, "kafka": _IMMUTABLE, "s3": "objects on S3 are not rewritten"}
 
 
 class Plan(NamedTuple):
@@ -41,7 +38,7 @@ class Plan(NamedTuple):
             f"once recomputed, {target.shown} cannot be read with --archive; --target can exclude it"
             for job in self.jobs
             for target in map(parse_address, job.spec.targets)
-            if target.kind == "parquet" and not job.spec.changes_records
+            if target.kind in LOCAL_ARCHIVE_KINDS and not job.spec.changes_records
         ]
 
 
@@ -95,7 +92,7 @@ def _is_correctable(target: str) -> bool:
 def _reason(target: str) -> str:
     if _is_correctable(target):
         return "not selected with --target"
-    return _REASONS.get(parse_address(target).kind, "messages are not sent again")
+    return TARGETS[parse_address(target).kind].recompute_refusal
 
 
 def _check_source(name: str, spec: StageSpec) -> None:

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from headworks.client import Answer, Client
 from headworks.config.run_environment import Launch
-from headworks.connectors.table import parse_address
+from headworks.connectors.table import LOCAL_ARCHIVE_KINDS, parse_address
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation import files
 from headworks.host.procedures import Record, journal_file, read_record
 from headworks.model.stage_graph import reachable
-from headworks.model.stages import StageSpec, group_of
+from headworks.model.stages import StageSpec, group_of, stage_in
 from headworks.names import short
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.archives import archive_stages
@@ -78,7 +78,7 @@ class _Run:
         self._order = replace(order, stage=short(find_stage(self._platform, order.stage).full_name))
         specs = {short(name): unit.stage for name, unit in self._platform.units.items() if unit.stage}
         self._launches = {name: self._launch(name) for name in reachable(specs, [self._order.stage])}
-        specs |= {name: _spec_of(launch) for name, launch in self._launches.items()}
+        specs |= {name: stage_in(launch.env) for name, launch in self._launches.items()}
         self._plan = plan_of(specs, self._order.stage, order.targets)
         self._superseded_file = journal_file(self._home, NAME).with_name("superseded.json")
         self._superseded = read_record(self._superseded_file, dict[str, Superseded]) or {}  # by topic
@@ -142,10 +142,12 @@ class _Run:
         if reader.fields or reader.raw:
             message = f"cannot recompute {self._order.stage} from an archive: it needs the original payloads"
             raise Refused(message, hint="omit --archive")
-        for name, unit in archive_stages(self._platform, "parquet").items():
+        stages = (stage for kind in LOCAL_ARCHIVE_KINDS for stage in archive_stages(self._platform, kind).items())
+        for name, unit in stages:
             if unit.stage and unit.stage.source == reader.source and not unit.stage.changes_records:
                 launch = self._launch(name)
-                target = next(at for at in map(parse_address, _spec_of(launch).targets) if at.kind == "parquet")
+                targets = map(parse_address, stage_in(launch.env).targets)
+                target = next(address for address in targets if address.kind in LOCAL_ARCHIVE_KINDS)
                 group = group_of(unit.stage.position_name(unit.app, unit.name), target)
                 return Archive(str(Path(launch.directory, target.place)), group)
         message = f"cannot find an archive of {parse_address(reader.source).shown}"
@@ -170,7 +172,3 @@ class _Run:
             "needs_force": outcome.doubts,
             "warnings": [*outcome.warnings, *self._plan.warnings, *edits],
         }
-
-
-def _spec_of(launch: Launch) -> StageSpec:
-    return msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec)

@@ -9,11 +9,12 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
+from headworks.config.required_format import settings_in_use
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.model.codec import decode_state
 from headworks.model.compatibility import version_key
-from headworks.model.home_format import settings_in_use, stored_specs
+from headworks.model.home_format import stored_specs
 from headworks.model.keys import OUTBOX, RESERVED_PREFIXES
 from headworks.model.state import State
 from headworks.store.sqlite.backup import SqliteSnapshot

@@ -19,9 +19,10 @@ from typing import Any
 
 import msgspec
 
+from headworks.connectors.archive_groups import archive_of
 from headworks.errors import Unavailable
 from headworks.operations.topics.records import partitions_of
-from headworks.streams.client.dead_letters import Original, archive_of, as_original, has_redriven, is_copy, original_of
+from headworks.streams.client.dead_letters import Original, as_original, has_redriven, is_copy, original_of
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch, TopicPartition
 from headworks.streams.log.record_batch import Fields, Record, search_keys, unpack_into
 

@@ -20,7 +20,7 @@ from headworks.connectors.table_targets import is_table_pattern
 from headworks.errors import Error, NotFound, Refused, from_dict
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage_graph import reachable
-from headworks.model.stages import StageSpec
+from headworks.model.stages import StageSpec, stage_in
 from headworks.names import short
 from headworks.native.accounts import account_named, account_of, effective_uid, groups_of
 from headworks.operations.applied_spec import applied_spec
@@ -49,7 +49,7 @@ def move_positions(
     platform = applied_spec(client)
     unit = find_stage(platform, name)
     launch = expand(Installation(str(client.home), secret=b""), platform, unit, f"{unit.full_name}#0")
-    spec = _with_target(msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec), target)
+    spec = _with_target(stage_in(launch.env), target)
     if not SOURCES[parse_address(spec.source).kind].replayable:
         hint = "replay a stage that reads its topic instead"
         raise Refused(f"cannot replay {name}: its source cannot be read again", hint=hint)

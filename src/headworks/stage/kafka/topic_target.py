@@ -293,10 +293,10 @@ def ensure_topic(client: KafkaClient, topic: str, partitions: int) -> tuple[str,
 def create_target(route: Route) -> TopicTarget:
     """The constructor of topic targets."""
     source, target = route.source, route.target
-    is_link = target.kind == "kafka" and source.in_kafka and not route.same_cluster
+    is_link = target.is_remote_topic and source.in_kafka and not route.same_cluster
     receipts = Receipts(route.client(source), route.source_group) if is_link else None
     way = Way(route.same_cluster, route.spec.instances == 1, receipts)
-    declared = Topics().specs.get(target.name) if target.kind == "topic" else None
+    declared = Topics().specs.get(target.name) if target.is_platform_topic else None
     client = route.client(target)
     has_own_limit = declared is not None and "max.message.bytes" in declared.settings  # it counts compressed bytes
     if not (SOURCES[source.kind].replayable or "compression" in target.options or has_own_limit):

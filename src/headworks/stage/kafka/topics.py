@@ -14,8 +14,10 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from headworks.connectors.archive_groups import is_archived_already
+from headworks.connectors.table import ARCHIVE_KINDS
 from headworks.errors import Conflict, Refused, Unavailable
-from headworks.model.stages import FILE_KINDS, Start
+from headworks.model.stages import Start
 from headworks.stage.interface import Backlog, Batch, FormerSource, Position
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain import Chain, Handover, stable_notes
@@ -24,7 +26,7 @@ from headworks.stage.kafka.fetch_buffer import FetchBuffer
 from headworks.stage.kafka.notes import Noted, of_kind
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.route import Route
-from headworks.streams.client.dead_letters import for_group, has_redriven, is_archived_already
+from headworks.streams.client.dead_letters import for_group, has_redriven
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.log.record_batch import Record
@@ -281,7 +283,7 @@ def create_source(route: Route) -> TopicSource:
     client = route.client(route.source)
     if isinstance(client, EmbeddedClient) and isinstance(route.stopping, PollableEvent):
         client.cancel = route.stopping
-    is_archive = route.target.kind in FILE_KINDS
+    is_archive = route.target.kind in ARCHIVE_KINDS
     return TopicSource(
         client, route.source.name, route.source_group, route.chain, is_own=route.same_cluster, is_archive=is_archive
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from headworks.model.stage_home import plain_table
+from headworks.connectors.table import SCHEMES, plain_table
 from headworks.model.stages import Address, stage_of_group
 from headworks.stage.databases.database import Database
 from headworks.stage.databases.table_positions import POSITIONS, create_positions
@@ -22,7 +22,7 @@ class TableSlots:
     def __init__(self, database: Database, route: Route) -> None:
         self._database, self._default_key, self._table = database, route.target_group, plain_table(route.target)
         self._target = route.target
-        self._file = route.target.place if route.target.kind == "sqlite" else ""
+        self._file = route.target.place if SCHEMES[route.target.kind].is_local else ""
 
     def open(self, partitions: int) -> None:
         self._database.connect()

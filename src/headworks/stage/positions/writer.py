@@ -11,9 +11,9 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from headworks.connectors.table import SOURCES
+from headworks.connectors.table import SOURCES, plain_table
 from headworks.errors import Unavailable
-from headworks.model.stage_home import StageHome, plain_location, plain_table
+from headworks.model.stage_home import StageHome, plain_location
 from headworks.model.stages import Address, stage_of_group
 from headworks.native.machine import machine_id
 from headworks.stage.kafka import notes
@@ -77,7 +77,7 @@ class WriterProbe:
     def __init__(self, route: Route, home: Callable[[], StageHome]) -> None:
         self._route, self._fetch_home = route, home
         self._client = route.client(route.source) if route.source.in_kafka and not route.same_cluster else None
-        self._is_external = route.source.kind != "topic" and not route.source.is_shared
+        self._is_external = not route.source.is_platform_topic and not route.source.is_shared
         self._home: StageHome | None = None
         self._broker_epoch = ""
 

@@ -12,11 +12,12 @@ from queue import SimpleQueue
 import msgspec
 
 from headworks.errors import Error
+from headworks.model.stages import STAGE_VARIABLE
 from headworks.native.clocks import reload_time_zone
 from headworks.native.inherited_files import take_stdin
 from headworks.stage.recompute.messages import Job, Response, StepRequest
 from headworks.stage.recompute.steps import StageSteps
-from headworks.stage.running import VARIABLE, tune_garbage_collector
+from headworks.stage.running import tune_garbage_collector
 
 PROGRESS_S = 2.0
 
@@ -52,7 +53,7 @@ def _read_lines(lines: SimpleQueue[bytes]) -> None:
 def main() -> None:
     """Run until stdin is closed."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    os.environ.pop(VARIABLE, None)  # programs and plugins do not get its credentials
+    os.environ.pop(STAGE_VARIABLE, None)  # programs and plugins do not get its credentials
     reload_time_zone()
     tune_garbage_collector()
     responses, lines = Responses(), SimpleQueue[bytes]()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 
+from headworks.connectors.table import LOCAL_ARCHIVE_KINDS
 from headworks.errors import Refused
 from headworks.model.stage_home import StageHome
 from headworks.stage.assemble import target_of
@@ -67,7 +68,7 @@ class LiveDelivery:
         route = self.route
         with closing(ClaimedTarget(route, target_of, lambda: self._home)) as target:
             yield from target.peek(route.source.name).items()
-        if route.target.kind == "parquet":
+        if route.target.kind in LOCAL_ARCHIVE_KINDS:
             with route.client(route.source) as client:
                 yield from committed_positions(client, route.source_group, route.source.name).items()
 

@@ -27,7 +27,7 @@ class RecordDecoder:
     """`Decoder` for the source of a route."""
 
     def __init__(self, route: Route) -> None:
-        self._topics = Topics() if route.source.kind == "topic" else None
+        self._topics = Topics() if route.source.is_platform_topic else None
         self._avro = avro_decoder(os.environ) if route.source.in_kafka else None
 
     def for_batch(self, source: str, records: Sequence[Record]) -> Callable[[Record], Record] | None:
@@ -53,7 +53,7 @@ def avro_decoder(environment: Mapping[str, str]) -> Callable[[Record], Record] |
 
 def target_types(route: Route) -> FieldTypes:
     """The field types that the schema of the target topic requires of a query's results."""
-    spec = Topics().declaration(route.target.name) if route.spec.sql and route.target.kind == "topic" else None
+    spec = Topics().declaration(route.target.name) if route.spec.sql and route.target.is_platform_topic else None
     return schema_types(spec.schema.text) if spec and spec.schema else {}
 
 

@@ -108,7 +108,7 @@ class Lookups:
         began_at, options = time.monotonic(), lookup.address.options
         if (contents := lookup.source.read(lookup.version)) is not None:
             lookup.version, columns = None, contents.columns
-            if lookup.address.kind == "topic":  # like a record, it may lack a field
+            if lookup.address.is_platform_topic:  # like a record, it may lack a field
                 columns = dict.fromkeys(self.tables.qualified_columns(name)) | columns
             if not self.tables.replace(name, columns, contents.rows) and options.get("empty") != "allow":
                 raise Unavailable("it has no rows", hint="if that is intended, add `empty=allow` to its address")

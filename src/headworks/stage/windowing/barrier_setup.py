@@ -20,7 +20,7 @@ def barrier_of(route: Route, source: Source) -> Barrier:
 
 def responder_of(route: Route, source: Source, target: ClaimedTarget) -> BarrierResponder | None:
     """None if no window can read the target, or if windows can observe the stage's offsets."""
-    if not route.target.in_kafka or route.source.kind == route.target.kind == "topic":
+    if not route.target.in_kafka or (route.source.is_platform_topic and route.target.is_platform_topic):
         return None
 
     def mailbox() -> Mailbox:

@@ -203,7 +203,7 @@ class Upstream:
 
 def upstream_of(route: Route, client: KafkaClient) -> Upstream:
     """The stages in the cluster of a route's source topic."""
-    configured = _ConfiguredStages(route.spec.wiring) if route.source.kind == "topic" else None
+    configured = _ConfiguredStages(route.spec.wiring) if route.source.is_platform_topic else None
     return Upstream(client, configured, route.spec.late_s)
 
 

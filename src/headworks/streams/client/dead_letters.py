@@ -33,7 +33,7 @@ from typing import NamedTuple
 from headworks.model.record_schema import record_schema
 from headworks.model.schema_versions import converters_for
 from headworks.model.specs import TopicSpec
-from headworks.model.stages import FILE_KINDS, stage_of_group, target_of_group
+from headworks.model.stages import stage_of_group
 from headworks.streams.log.record_batch import Fields, Headers, Record, header_text
 
 DEAD = ".dlq"
@@ -158,18 +158,6 @@ def original_of(record: Record, topic: str) -> Original | None:
 def is_copy(record: Record, topic: str) -> bool:
     """Whether a record only repeats an earlier one of this topic, for a reader that has failed on it."""
     return bool(recipient(record, topic)) or original_of(record, topic) is not None
-
-
-def archive_of(group: str) -> tuple[str, str] | None:
-    """The stage and kind of the archive that reads as a group, which outlast a change of its address."""
-    kind = target_of_group(group).partition(".")[0]
-    return (stage_of_group(group), kind) if kind in FILE_KINDS else None
-
-
-def is_archived_already(record: Record, topic: str, group: str) -> bool:
-    """Whether the archive that reads as `group` has the original of this record, because another reader failed."""
-    original = original_of(record, topic)
-    return original is not None and archive_of(original.group) != archive_of(group)
 
 
 def for_group(record: Record, topic: str, group: str) -> Record | None:

@@ -22,13 +22,14 @@ from typing import TypeVar
 
 import msgspec
 
+from headworks.config.required_format import required_format
 from headworks.core.turn import Turn
 from headworks.errors import Unavailable
 from headworks.foundation.sizes import batches
 from headworks.host.process_log import log
 from headworks.model import codec
 from headworks.model.events import HistoryEvent
-from headworks.model.home_format import FORMAT, required_format, stored_specs
+from headworks.model.home_format import FORMAT, stored_specs
 from headworks.model.keys import OUTBOX, PLATFORM_KEY, RESERVED_PREFIXES, names_in, outbox_key, request_in, turn_in
 from headworks.model.state import Request, State
 from headworks.store import Op, Put, Store

@@ -9,6 +9,7 @@ import posixpath
 import re
 from collections.abc import Mapping
 
+from headworks.connectors.table import TARGETS, connector_by_prefix, parse_address
 from headworks.errors import Refused
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import SHARED, Address, without_topic_options
@@ -16,10 +17,13 @@ from headworks.names import short
 
 Ways = dict[tuple[str, str, str, str], UnitSpec]
 _CREDENTIALS = re.compile(r"(?<=://)(?:\$\{[^}]*\}|[^/?@])*+@")
-_LOOPBACK = re.compile(r"^(127\.0\.0\.1|\[::1\])(?=:|$)")
-_STORES = ("parquet:", "s3:", "sqlite:", "postgresql:", "postgres:", "service:")
+_STORES = {
+    name: target
+    for name, target in TARGETS.items()
+    if target.scheme.is_local or target.scheme.is_database or target.archive
+}
 _MAINTENANCE_OPTIONS = ("retention", "merge")
-_WRITING_OPTIONS = ("every", "partition", "ca", "credentials", "session_token", "sslmode", "connect_timeout")
+_WRITING_OPTIONS = ("every", *(option for store in _STORES.values() for option in store.writing_options))
 REWIRE = "to remove or reorder stages, change their `from` and leave each `to` unchanged"
 
 
@@ -63,23 +67,26 @@ def _by_destination(routes: Ways) -> Ways:
     found: Ways = {}
     for (name, app, source, target), unit in routes.items():
         place, _, query = _without_options(target, _WRITING_OPTIONS).partition("?")
-        if _topic_address(source) and target.startswith(_STORES) and "upsert=" not in query:
+        if _topic_address(source) and _is_store(target) and "upsert=" not in query:
             found[name, app, source, f"{_normalized(place, unit.directory)}?{'&'.join(sorted(query.split('&')))}"] = (
                 unit
             )
     return found
 
 
+def _is_store(address: str) -> bool:
+    """Whether a target holds files or tables. A service may."""
+    return address.startswith("service:") or connector_by_prefix(_STORES, address) is not None
+
+
 def _normalized(place: str, directory: str) -> str:
-    """One spelling for a path or PostgreSQL server. Host names are not resolved."""
-    scheme, _, path = place.partition(":")
-    if scheme in ("sqlite", "parquet"):
-        return f"{scheme}:{posixpath.normpath(path).removeprefix(f'{directory}/')}"
-    if scheme in ("postgresql", "postgres"):
-        server, _, database = path.removeprefix("//").partition("/")
-        server = _LOOPBACK.sub("localhost", server.lower().removesuffix(":5432"))
-        return f"postgresql://{server}/{database.rstrip('/')}"
-    return place.rstrip("/")
+    """One spelling for a path or server."""
+    if (store := connector_by_prefix(_STORES, place)) is None:
+        return place.rstrip("/")
+    location = place.partition(":")[2]
+    if store.scheme.is_local:
+        return f"{store.scheme.name}:{posixpath.normpath(location).removeprefix(f'{directory}/')}"
+    return f"{store.scheme.name}:{store.scheme.plain_server(location).rstrip('/')}"
 
 
 def _check_respelled(before: Ways, now: Ways) -> None:
@@ -109,8 +116,6 @@ def _may_be_one_cluster(source: str, target: str) -> bool:
 
 
 def _topic_address(text: str) -> Address | None:
-    from headworks.connectors.table import parse_address
-
     try:
         address = parse_address(text)
     except ValueError:  # a variable stands for several parts
@@ -161,7 +166,7 @@ def _without_credentials(address: str) -> str:
 
 def _without_options(address: str, names: tuple[str, ...]) -> str:
     """A variable may stand for the start of a store's address. In other addresses, a query can identify the target."""
-    if not address.startswith((*_STORES, "${")):
+    if not _is_store(address) and not address.startswith("${"):
         return address
     place, *options = re.split(r"[?&]", address)
     query = "&".join(option for option in options if option.partition("=")[0] not in names)

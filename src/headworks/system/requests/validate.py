@@ -19,6 +19,7 @@ from typing import Any
 
 import msgspec
 
+from headworks.config.required_format import required_format
 from headworks.config.run_environment import reads_arguments
 from headworks.core.apply_config import use_spec
 from headworks.core.decide import decide
@@ -31,12 +32,7 @@ from headworks.home import Layout
 from headworks.host.platform_versions import versions_of
 from headworks.model import bindings
 from headworks.model.events import ConfigApplied, Event, Requested, UpgradeRequested
-from headworks.model.home_format import (
-    CHUNKED_FORMAT,
-    FORMAT,
-    needs_newer,
-    required_format,
-)
+from headworks.model.home_format import CHUNKED_FORMAT, FORMAT, needs_newer
 from headworks.model.keys import RESERVED_PREFIXES
 from headworks.model.limits import (
     ARGUMENTS_BYTES_MAX,

@@ -248,7 +248,7 @@ class CaptureSource:
 
     def _report_compaction(self) -> None:
         target = self._route.target
-        if target.kind == "topic" and (topic := Topics().specs.get(target.name)) and topic.compact:
+        if target.is_platform_topic and (topic := Topics().specs.get(target.name)) and topic.compact:
             self._route.report(f"the compacted topic {target.name} may keep rows that {self._subject} no longer has")
 
     # --- the snapshot
