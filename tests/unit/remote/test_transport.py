@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import io
+import shlex
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -11,9 +14,32 @@ from headworks.cli.remote.address import is_local, parse_address, split_home
 from headworks.cli.remote.client import run_remotely
 from headworks.cli.remote.protocol import WINDOW_FRAMES, FrameLink
 from headworks.errors import Refused
+from support.waiting import TIMEOUT_S
 
 MESSAGE = b'\0\0\0\0\0\0\0\0\x0b{"exit": 3}'
 OUTPUT = b"\1\0\0\0\1\0\0\0\2hi"
+SILENT_SERVER = """
+import sys
+from headworks.cli.remote import protocol
+
+protocol.write_fully(1, b"%s%d\\n" % (protocol.GREETING, protocol.VERSION))
+link = protocol.FrameLink(sys.stdin.buffer, 1)
+if {"signal": "SIGINT"} in link.messages():
+    link.send_message(exit=42)
+"""
+INTERRUPTED_CLIENT = """
+import signal, sys, threading, time
+from headworks.cli.remote import client, protocol
+
+def interrupt():
+    while sys._current_frames()[threading.main_thread().ident].f_code is not protocol.FrameLink.messages.__code__:
+        time.sleep(0.01)
+    signal.pthread_kill(threading.get_ident(), signal.SIGINT)
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+protocol.in_thread(interrupt)
+sys.exit(client.run_remotely("ssh://plant", ["logs", "-f"]))
+"""
 
 
 def test_ssh_addresses_are_parsed() -> None:
@@ -55,3 +81,10 @@ def test_an_early_exit_of_ssh_is_explained(
     monkeypatch.setenv("HEADWORKS_SSH", f"sh -c '{script}' ssh")
     assert run_remotely("ssh://plant", ["ps"]) == 69
     assert expected in capsys.readouterr().err
+
+
+def test_a_signal_is_forwarded_even_if_it_does_not_interrupt_the_main_thread(tmp_path: Path) -> None:
+    """A signal to another thread has the same effect as one that arrives just before the main thread blocks."""
+    env = {"HOME": str(tmp_path), "HEADWORKS_SSH": shlex.join([sys.executable, "-c", SILENT_SERVER])}
+    client = subprocess.run([sys.executable, "-c", INTERRUPTED_CLIENT], env=env, timeout=TIMEOUT_S, check=False)
+    assert client.returncode == 42

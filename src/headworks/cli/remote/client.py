@@ -116,13 +116,10 @@ class _ClientSession:
 
     def run(self, server: str) -> int:
         link = self._link
+        terminals.forward_signals(lambda name: link.send_message(signal=name), lambda: link.send_message(size=_size()))
         writers = [in_thread(self._print, fd) for fd in (STDOUT, STDERR)]
         for task in (self._serve_requests, self._send_heartbeats, self._watch_stdout):
             in_thread(task)
-        terminals.forward_signals(
-            lambda name: in_thread(partial(link.send_message, signal=name)),
-            lambda: in_thread(partial(link.send_message, size=_size())),
-        )
         with self._cleanup:
             result = next((message for message in link.messages() if "exit" in message), None)
             for fd, writer in zip((STDOUT, STDERR), writers, strict=True):

@@ -53,11 +53,30 @@ def start_without_interrupts(command: list[str]) -> Popen[bytes]:
 
 
 def forward_signals(forward: Callable[[str], object], resize: Callable[[], object]) -> None:
-    """Call `forward` with the name of each terminating signal that is not ignored."""
-    for number in (signal.SIGINT, signal.SIGTERM, *HANGUP_SIGNALS):
-        if signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, lambda received, _: forward(signal.Signals(received).name))
-    signal.signal(signal.SIGWINCH, lambda *_: resize())
+    """Call `forward` with the name of each terminating signal that is not ignored. Callbacks run in another thread.
+
+    A Python handler runs only when the main thread executes bytecode. It would wait for the end of a blocking call if
+    the signal arrived just before that call, or in another thread. The wakeup descriptor has no such race.
+    """
+    import threading
+
+    terminating = (signal.SIGINT, signal.SIGTERM, *HANGUP_SIGNALS)
+    forwarded = [number for number in terminating if signal.getsignal(number) is not signal.SIG_IGN]
+    read_fd, write_fd = os.pipe()
+
+    def dispatch() -> None:
+        while True:
+            (received,) = os.read(read_fd, 1)
+            if received == signal.SIGWINCH:
+                resize()
+            elif received in forwarded:
+                forward(signal.Signals(received).name)
+
+    os.set_blocking(write_fd, False)
+    signal.set_wakeup_fd(write_fd, warn_on_full_buffer=False)
+    for number in (*forwarded, signal.SIGWINCH):
+        signal.signal(number, lambda *_: None)
+    threading.Thread(target=dispatch, daemon=True).start()
 
 
 @contextmanager
