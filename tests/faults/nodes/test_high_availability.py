@@ -22,10 +22,12 @@ from headworks.streams.log.record_batch import Record
 from headworks.system.nodes.members import ALIVE_S
 from headworks.system.nodes.topics.hosted_topics import admin_connection
 from support import conda, exclusive
+from support.background import settle
 from support.cli import Site, site
 from support.edge_nodes import deploy, with_store
 from support.etcd import program
 from support.foreign_clients import QUICK_JAVA
+from support.hosted_kafka import append
 from support.machines import machines, power_off
 from support.node_topics import lines, values
 from support.ports import free_port, free_ports
@@ -196,10 +198,21 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[list[Site], Workl
 
 
 def test_records_and_singletons_survive_lost_servers(cluster: tuple[list[Site], Workload]) -> None:
+    """One server fails, and then the others lose power. Only one of the two that restart has all records."""
     (a, b, c, box), workload = cluster
+    append(b, "before")
+    settle(b.home, timeout_s=SLOW_S)
     power_off(a)
     workload.check(b, "bc")
-    for node in (b, c, box):  # the last Kafka member would wait for its grace period
+
+    append(b, "during")
+    for node in (b, c):
+        power_off(node)
+    for node in (a, b):
+        node.hw("up", "-d")
+    append(a, "after")
+    assert sorted(values(a, "cuts")) == sorted(["before", "during", "after"] * 3)
+    for node in (a, b, box):  # the last Kafka member would wait for its grace period
         power_off(node)
 
 

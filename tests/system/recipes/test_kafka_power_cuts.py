@@ -14,7 +14,6 @@ from support.hosted_kafka import SLOW_S, append, kafka_service
 from support.machines import machines, power_off
 from support.node_topics import values
 from support.ports import free_port
-from support.sizes import slow_except
 
 pytestmark = pytest.mark.timeout(3 * SLOW_S)
 Cluster = dict[str, Site]
@@ -37,7 +36,7 @@ def cluster() -> Iterator[Cluster]:
                 power_off(node)
 
 
-@pytest.mark.parametrize("pair", slow_except(["ac", "ab", "bc"], "ac"))
+@pytest.mark.parametrize("pair", ["ac", "ab", "bc"])
 def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> None:
     """The second node of the pair fails early, so only the first one has all records."""
     current, stale = (cluster[name] for name in pair)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import signal
 import sys
 import time
 from collections.abc import Iterator
@@ -20,124 +19,36 @@ from headworks.operations.services.replicated import health, wait
 from support import conda
 from support.cli import Site
 from support.debian_programs import unpacked
-from support.etcd import program
-from support.machines import machines, power_off
-from support.nginx import wrapper_in
+from support.machines import power_off
 from support.ports import free_ports
-from support.recipes import QUICK, deploy
-from support.sizes import size
+from support.replicated_postgresql import (
+    SLOW_S,
+    SYNCHRONOUS,
+    Cluster,
+    apply,
+    await_rows,
+    await_sync,
+    check_rows,
+    primary,
+    query,
+    start_writer,
+    three_servers,
+)
 from support.waiting import wait_for
 
-SLOW_S = 400
 pytestmark = pytest.mark.timeout(3 * SLOW_S)
-SYNCHRONOUS = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'"
-Cluster = dict[str, Site]
-SWITCHOVERS = size("SWITCHOVERS", 1, gate=0)
-PAUSE_MS = size("WRITER_PAUSE_MS", 100, gate=500)
-# Appends the number of each acknowledged row to a file.
-WRITER = """\
-psql -Xqw "$DATABASE_URL" -c "CREATE TABLE IF NOT EXISTS orders (id serial)" || exit
-while sleep "$2"; do
-    id=$(psql -XAqtw "$DATABASE_URL" -c "INSERT INTO orders DEFAULT VALUES RETURNING id") && echo "$id" >>"$1"
-done
-"""
 
 
 @pytest.fixture
-def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Cluster]:
-    monkeypatch.setenv("PATH", f"{wrapper_in(tmp_path)}:{Path(program('etcd')).parent}")
-    with machines(*"abc") as nodes:
-        try:
-            for node in nodes:
-                node.root.chmod(0o711)
-            nodes[0].hw("store", "host", *"abc", "--port", str(free_ports(18)), timeout_s=SLOW_S).good()
-            yield dict(zip("abc", nodes, strict=True))
-        finally:
-            for node in nodes:
-                power_off(node)
-
-
-def apply(node: Site, port: int, keys: str, variables: str = "", units: str = "") -> None:
-    variables = f"port: {port}, shared_buffers: 16MB{variables}"
-    if "nodes" in keys:
-        variables += f", api_port: {port}, pool_port: {port}, leader_ttl: 20"  # test machines stall
-    node.write(f"services:\n  db: {{use: postgresql, {keys}, vars: {{{variables}}}}}\n{units}")
-    result = node.hw("apply", str(node.folder), timeout_s=SLOW_S)
-    assert result.code == 0, result.err + node.hw("logs", "db", "--node", "every").out
-
-
-def query(node: Site, sql: str, database: str = "app_shop") -> list[str]:
-    return node.hw("service", "exec", "db", "--", "psql", "-XAtc", sql, database).good().out.split()
-
-
-def primary(node: Site) -> str:
-    (port,) = query(node, "SHOW port", "postgres")
-    return next(item.node for item in read_definitions(node.home)["db"].members if item.ports["port"] == int(port))
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with three_servers(tmp_path) as nodes:
+        yield nodes
 
 
 def on_member(node: Site, name: str, sql: str) -> list[str]:
     """Query one member through its own port."""
     port = next(item.ports["port"] for item in read_definitions(node.home)["db"].members if item.node == name)
     return query(node, sql, f"dbname=postgres port={port} target_session_attrs=any")
-
-
-def await_sync(node: Site) -> None:
-    wait_for(lambda: len(health(Client(node.home), "db").synced) == 3, "all members", timeout_s=SLOW_S)
-
-
-def start_writer(node: Site) -> Path:
-    script, log = node.root / "writer.sh", node.root / "acknowledged"
-    script.write_text(WRITER)
-    log.touch()
-    command = f"[sh, {script}, {log}, '{PAUSE_MS / 1000}']"
-    unit = f"command: {command}, ready: spawned, bind: [db], node: any, instances: 2, {QUICK}"
-    deploy(node, "shop", f"services: {{writer: {{{unit}}}}}").good()
-    return log
-
-
-def await_rows(log: Path) -> None:
-    count = len(log.read_text().split())
-    wait_for(lambda: len(log.read_text().split()) > count + 5, "further writes", timeout_s=SLOW_S)
-
-
-def check_rows(node: Site, log: Path) -> None:
-    await_rows(log)
-    acknowledged = log.read_text().split()
-    assert len(set(acknowledged)) == len(acknowledged)
-    assert set(acknowledged) <= set(query(node, "TABLE orders"))
-
-
-def outrun_standbys(node: Site) -> None:
-    """Write WAL that no standby receives, as a bulk load does, and wait until Patroni has recorded the lag."""
-    for pid in query(node, "SELECT pid FROM pg_stat_replication"):
-        os.kill(int(pid), signal.SIGSTOP)
-    query(node, "BEGIN; CREATE TABLE bulk AS SELECT generate_series(1, 200000); ROLLBACK")
-
-    def lags_mb() -> list[object]:
-        members = node.hw("service", "exec", "db", "--", "patronictl", "list", "-f", "json").good().json
-        return [member.get("Receive Lag", member.get("Lag in MB")) for member in members if member["Role"] != "Leader"]
-
-    wait_for(lambda: all(isinstance(lag, int) and lag > 1 for lag in lags_mb()), "the lag")
-
-
-def test_acknowledged_rows_survive_the_loss_of_the_primary(cluster: Cluster) -> None:
-    apply(cluster["a"], free_ports(12), "nodes: [a, b, c]")
-    log = start_writer(cluster["b"])
-    await_rows(log)
-    assert len(query(cluster["c"], SYNCHRONOUS)) == 1
-    for _ in range(SWITCHOVERS):
-        drained = primary(cluster["b"])
-        assert "moved the leader of db" in cluster["b"].hw("node", "drain", drained, timeout_s=SLOW_S).good().err
-        assert primary(cluster["b"]) != drained
-        cluster["b"].hw("node", "drain", drained, "--end").good()
-        await_sync(cluster["b"])
-        check_rows(cluster["b"], log)
-    outrun_standbys(cluster["b"])
-    power_off(cluster.pop(primary(cluster["b"])))
-    lost_at, survivor = time.monotonic(), next(iter(cluster.values()))
-    await_rows(log)
-    print(f"writes paused for {time.monotonic() - lost_at:.1f} s")
-    check_rows(survivor, log)
 
 
 @pytest.mark.slow
@@ -215,18 +126,6 @@ def test_the_pool_follows_the_primary(cluster: Cluster) -> None:
     ).good()
     wait_for(lambda: primary(node) != leader)
     check_rows(node, log)
-
-
-def test_a_recovered_standby_gets_new_members(cluster: Cluster) -> None:
-    node, port = cluster["c"], free_ports(24)
-    apply(node, port, "nodes: [a, c]")
-    query(node, "CREATE TABLE kept AS SELECT 1", "postgres")
-    node.hw("stop", "db@a", "db@c", "--force", timeout_s=SLOW_S).good()
-    node.hw("service", "recover", "db", "c", "--yes", timeout_s=SLOW_S).good()
-    query(node, "INSERT INTO kept VALUES (2)", "postgres")
-    apply(node, port, "nodes: [a, b, c]")
-    query(node, "INSERT INTO kept VALUES (3)", "postgres")
-    assert query(cluster["a"], "TABLE kept", "postgres") == ["1", "2", "3"]
 
 
 @pytest.mark.slow

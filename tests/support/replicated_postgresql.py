@@ -1,0 +1,90 @@
+"""Runs PostgreSQL on three nodes with a hosted store, and checks the rows of an app that writes to it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from headworks.client import Client
+from headworks.config.recipes.definitions import read_definitions
+from headworks.operations.services.replicated import health
+from support.cli import Site
+from support.etcd import program
+from support.machines import machines, power_off
+from support.nginx import wrapper_in
+from support.ports import free_ports
+from support.recipes import QUICK, deploy
+from support.waiting import wait_for
+
+SLOW_S = 400
+SYNCHRONOUS = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'"
+Cluster = dict[str, Site]
+# Appends the number of each acknowledged row to a file.
+WRITER = """\
+psql -Xqw "$DATABASE_URL" -c "CREATE TABLE IF NOT EXISTS orders (id serial)" || exit
+while sleep "$2"; do
+    id=$(psql -XAqtw "$DATABASE_URL" -c "INSERT INTO orders DEFAULT VALUES RETURNING id") && echo "$id" >>"$1"
+done
+"""
+
+
+@contextmanager
+def three_servers(directory: Path) -> Iterator[Cluster]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PATH", f"{wrapper_in(directory)}:{Path(program('etcd')).parent}")
+        with machines(*"abc") as nodes:
+            try:
+                for node in nodes:
+                    node.root.chmod(0o711)
+                nodes[0].hw("store", "host", *"abc", "--port", str(free_ports(18)), timeout_s=SLOW_S).good()
+                yield dict(zip("abc", nodes, strict=True))
+            finally:
+                for node in nodes:
+                    power_off(node)
+
+
+def apply(node: Site, port: int, keys: str, variables: str = "", units: str = "") -> None:
+    variables = f"port: {port}, shared_buffers: 16MB{variables}"
+    if "nodes" in keys:
+        variables += f", api_port: {port}, pool_port: {port}, leader_ttl: 20"  # test machines stall
+    node.write(f"services:\n  db: {{use: postgresql, {keys}, vars: {{{variables}}}}}\n{units}")
+    result = node.hw("apply", str(node.folder), timeout_s=SLOW_S)
+    assert result.code == 0, result.err + node.hw("logs", "db", "--node", "every").out
+
+
+def query(node: Site, sql: str, database: str = "app_shop") -> list[str]:
+    return node.hw("service", "exec", "db", "--", "psql", "-XAtc", sql, database).good().out.split()
+
+
+def primary(node: Site) -> str:
+    (port,) = query(node, "SHOW port", "postgres")
+    return next(item.node for item in read_definitions(node.home)["db"].members if item.ports["port"] == int(port))
+
+
+def await_sync(node: Site) -> None:
+    wait_for(lambda: len(health(Client(node.home), "db").synced) == 3, "all members", timeout_s=SLOW_S)
+
+
+def start_writer(node: Site, pause_ms: int = 100) -> Path:
+    script, log = node.root / "writer.sh", node.root / "acknowledged"
+    script.write_text(WRITER)
+    log.touch()
+    command = f"[sh, {script}, {log}, '{pause_ms / 1000}']"
+    unit = f"command: {command}, ready: spawned, bind: [db], node: any, instances: 2, {QUICK}"
+    deploy(node, "shop", f"services: {{writer: {{{unit}}}}}").good()
+    return log
+
+
+def await_rows(log: Path) -> None:
+    count = len(log.read_text().split())
+    wait_for(lambda: len(log.read_text().split()) > count + 5, "further writes", timeout_s=SLOW_S)
+
+
+def check_rows(node: Site, log: Path) -> None:
+    await_rows(log)
+    acknowledged = log.read_text().split()
+    assert len(set(acknowledged)) == len(acknowledged)
+    assert set(acknowledged) <= set(query(node, "TABLE orders"))
