@@ -59,6 +59,7 @@ nav:
       - devices/alert-rules.md
       - devices/shift.md
       - devices/telegraf.md
+      - devices/drivers.md
   - Topics:
       - topics/topics.md
       - topics/retention.md

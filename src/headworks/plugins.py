@@ -1,4 +1,4 @@
-"""Plugins: functions from third-party packages that stages use to transform records.
+"""Plugins: transforms and device drivers from third-party packages.
 
     [project.entry-points."headworks.transforms"]       in the pyproject.toml of the package
     modbus-frame = "plant_plugins:decode"
@@ -7,7 +7,7 @@ Each package is installed with its dependencies in its own directory in the home
 Headworks updates, and cannot break `hw`. This module only reads metadata; a plugin is imported by the stage that
 names it. Nothing imports this module unless plugins are used or listed.
 
-Read next: `stage/plugin.py` calls a plugin, `cli/commands/plugin.py` installs one.
+Read next: `stage/plugin_loading.py` imports a plugin, `cli/commands/plugin.py` installs one.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from typing import NamedTuple
 from headworks.errors import NotFound
 from headworks.home import Layout
 
-GROUP = "headworks.transforms"
+TRANSFORM, DRIVER = "transform", "driver"
+GROUPS = {TRANSFORM: "headworks.transforms", DRIVER: "headworks.drivers"}  # of entry points
 # A requirement that begins with the name of a package.
 _REQUIREMENT_NAME = re.compile(r"\s*([\w.-]+)\s*(?:[\[(<>=!~;@]|$)")
 _INSTALLER_FILES = frozenset({"RECORD", "INSTALLER", "REQUESTED", "direct_url.json", "uv_cache.json"})
@@ -36,6 +37,7 @@ class InstalledPlugin(NamedTuple):
     version: str
     function: str
     folder: Path
+    kind: str
 
 
 def package_name(name: str) -> str:
@@ -48,11 +50,15 @@ def plugins_in(folder: Path, package: str = "") -> list[InstalledPlugin]:
     plugins = []
     for dist in metadata.distributions(path=[str(folder)]):
         try:
-            name, entry_points = package_name(dist.metadata["Name"] or ""), dist.entry_points.select(group=GROUP)
+            name, entry_points = package_name(dist.metadata["Name"] or ""), dist.entry_points
         except (OSError, TypeError, ValueError):
             continue
         if package in ("", name):
-            plugins += [InstalledPlugin(point.name, name, dist.version, point.value, folder) for point in entry_points]
+            plugins += [
+                InstalledPlugin(point.name, name, dist.version, point.value, folder, kind)
+                for kind, group in GROUPS.items()
+                for point in entry_points.select(group=group)
+            ]
     return plugins
 
 
@@ -84,9 +90,9 @@ def installed(home: str | os.PathLike[str]) -> list[InstalledPlugin]:
     return sorted(plugin for directory in directories for plugin in plugins_in(directory, directory.name))
 
 
-def find(home: str | os.PathLike[str], name: str) -> InstalledPlugin:
-    """Look up an installed plugin. Raises NotFound."""
-    plugins = installed(home)
+def find(home: str | os.PathLike[str], name: str, kind: str = "") -> InstalledPlugin:
+    """Look up an installed plugin, optionally of one kind. Raises NotFound."""
+    plugins = [plugin for plugin in installed(home) if kind in ("", plugin.kind)]
     if match := next((plugin for plugin in plugins if plugin.name == name), None):
         return match
     others = f"; installed plugins: {', '.join(plugin.name for plugin in plugins)}" if plugins else ""

@@ -52,6 +52,8 @@ ENTRY_POINTS = {
     "headworks/recipes/postgresql/start_patroni.py": "its recipe starts it",
     "headworks/recipes/zookeeper/member.py": "its recipe starts it",
     "headworks/console/relay.py": "`console.https` runs it as a service",
+    "headworks/drivers/testing.py": "the tests of drivers import it",
+    "headworks/stage/driver_check.py": "validation starts it",
     "headworks/stage/worker.py": "the first stage starts it",
     "headworks/tools/cli/main.py": "the script of an older installation begins there",
     "headworks/unit/aio.py": "units import it",

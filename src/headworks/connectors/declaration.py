@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
@@ -95,6 +96,7 @@ class Connector(NamedTuple):
     transactional: bool = True  # False for a target whose position is stored in the source topic
     more_extras: Callable[[Address], tuple[str, ...]] = lambda _: ()  # extras that only some addresses need
     check_fields: FieldsCheck | None = None  # if the source reads `fields` itself, in its own syntax
+    driver_plugin: Callable[[Address], str] = lambda _: ""  # the plugin that reads an address, and checks its options
     hosts: HostsFormat | None = None  # if the source reads a list of devices
     tags: TagsFormat | None = None  # if its `fields` can come from a list
     preview: str = ""  # `module:function` that replaces `Previewable.newest`; see `stage.interface.Preview`
@@ -148,6 +150,11 @@ def split_options(text: str, declared: Collection[str]) -> tuple[str, dict[str, 
     options = {name: unquote(value) for name, _, value in pairs if name in declared}
     remaining = "&".join(f"{name}={value}" for name, _, value in pairs if name not in declared)
     return f"{location}{remaining and '?'}{remaining}", options
+
+
+def unresolved_options(text: str, address: Address) -> list[str]:
+    """The options whose value has a `${…}` in the text of the address."""
+    return [name for name in address.options if re.search(rf"[?&#]{re.escape(name)}=[^&]*\$\{{", text)]
 
 
 def file_path(location: str) -> str:

@@ -11,6 +11,7 @@ from types import ModuleType
 
 from headworks import connectors
 from headworks.connectors.declaration import (
+    UNRESOLVED,
     Connector,
     Scheme,
     interval,
@@ -52,6 +53,7 @@ ARCHIVE_KINDS = tuple(name for name, target in TARGETS.items() if target.archive
 LOCAL_ARCHIVE_KINDS = tuple(name for name in ARCHIVE_KINDS if SCHEMES[name].is_local)
 _SCHEMES = [scheme for scheme in SCHEMES.values() if scheme != topics.TOPIC]
 _BY_PREFIX = {prefix: scheme for scheme in _SCHEMES for prefix in (scheme.name, *scheme.aliases)}
+_REFERENCE = re.compile(r"\$\{[^}]*\}")
 _PREFIX = re.compile(r"([a-z][a-z0-9+.-]*):(.*)", re.ASCII | re.DOTALL)  # RFC 3986, in lower case
 
 
@@ -84,6 +86,20 @@ def local_path(text: str) -> str:
 def plain_table(address: Address) -> str:
     """The table or topic, spelled as in the claims of positions."""
     return SCHEMES[address.kind].plain_name(address.name)
+
+
+def parse_with_placeholders(text: str) -> Address:
+    """Parse an address with a placeholder for each unexpanded `${…}`."""
+    return parse_address(_REFERENCE.sub(UNRESOLVED, text))
+
+
+def driver_plugin_of(source: str) -> str:
+    """The name of the plugin that reads a stage's source; empty for a built-in or invalid source."""
+    try:
+        address = parse_with_placeholders(source)
+        return SOURCES[address.kind].driver_plugin(address)
+    except (ValueError, KeyError):
+        return ""
 
 
 def write_interval_s(target: Address) -> float:

@@ -15,6 +15,7 @@ import headworks
 from headworks import plugins
 from headworks.client import Client, find_home, name_of
 from headworks.config.outbound import outbound_variables
+from headworks.connectors.table import driver_plugin_of
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation.files import sync, sync_tree
 from headworks.home import Layout
@@ -40,7 +41,7 @@ def add_package(home: Path, package: str) -> list[plugins.InstalledPlugin]:
         remove_interrupted(home)
         _install(home, new, package)
         name = _validate_package(home, new.path, package)
-        _run([*PYTHON, "-B", "-m", "headworks.stage.plugin", str(new.path), name], new, package)
+        _run([*PYTHON, "-B", "-m", "headworks.stage.plugin_loading", str(new.path), name], new, package)
         destination = home / Layout.PLUGINS / name
         destination.parent.mkdir(mode=0o755, exist_ok=True)
         sync_tree(new.path)  # before the previous version is removed
@@ -59,7 +60,8 @@ def restart_waiting(report: Reporter, client: Client, names: set[str]) -> None:
     if not find_home.is_running(client.home):
         return
     units = (client.config(everything=True)["spec"] or {}).get("units", {})
-    users = {name for name, unit in units.items() if (unit.get("stage") or {}).get("plugin") in names}
+    stages = {name: unit["stage"] for name, unit in units.items() if unit.get("stage")}
+    users = {name for name, stage in stages.items() if names & {stage.get("plugin"), driver_plugin_of(stage["source"])}}
     failing = [name_of(unit) for unit in client.units()["units"] if unit["found"] in FAILING and unit["wanted"] == "up"]
     if waiting := [name for name in failing if unit_of(name) in users]:
         client.ask("restart", waiting)
@@ -125,7 +127,8 @@ def _validate_package(home: Path, directory: Path, requirement: str) -> str:
     """Return the name of the requested package. Raises Refused or Conflict if the platform cannot use it."""
     provided = plugins.plugins_in(directory, name) if (name := plugins.asked_for(directory, requirement)) else []
     if not provided:
-        hint = f'its pyproject.toml needs [project.entry-points."{plugins.GROUP}"]; {UNCHANGED}'
+        sections = " or ".join(f'[project.entry-points."{group}"]' for group in plugins.GROUPS.values())
+        hint = f"its pyproject.toml needs {sections}; {UNCHANGED}"
         raise Refused(f"cannot install {requirement}: it has no plugins", hint=hint)
     for other in plugins.installed(home):
         if any(entry.name == other.name and entry.package != other.package for entry in provided):

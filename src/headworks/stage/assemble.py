@@ -90,8 +90,8 @@ def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
         from headworks.stage.rules.rule_delivery import RuleDelivery
 
         return RuleDelivery(title, ends, AlertRule(spec.rule, route.source.name, edition=spec.edition), route)
-    home, store = os.environ.get("HEADWORKS_HOME", ""), StateStore("sql")
-    transform = transform_of(spec, home, route.stopping, target_types(route), store=store)
+    store = StateStore("sql")
+    transform = transform_of(spec, route.home, route.stopping, target_types(route), store=store)
     if is_stateful:
         return StatefulDelivery(title, ends, transform, route=route, store=store)
     if spec.raw:
@@ -117,6 +117,7 @@ def routes_of(spec: StageSpec, number: int, stopping: threading.Event) -> list[R
             stopping=stopping,
             report=incidents.report,
             stage_name=variable("HEADWORKS_UNIT"),
+            home=os.environ.get("HEADWORKS_HOME", ""),
         )
         for target in map(parse_address, spec.targets)
     ]

@@ -25,3 +25,4 @@ class Route(NamedTuple):
     stopping: threading.Event
     report: Callable[[str], None]  # records a one-time incident, such as a possible loss of records
     stage_name: str = ""  # without the app
+    home: str = ""  # of the platform, which has the plugins

@@ -60,7 +60,8 @@ def add_plugin(cli: CliContext, package: str) -> None:
 def remove_plugin(cli: CliContext, name: str) -> None:
     """Remove a package and all its plugins.
 
-    Stages that use the plugins report an error and stop consuming records. Other units keep running.
+    Stages that use its transforms report an error and stop consuming records. Its drivers keep polling until their
+    stages restart. Other units keep running.
     """
     installed, directory = plugins.installed(cli.home), cli.home / Layout.PLUGINS / plugins.package_name(name)
     if "/" in name or not name or not directory.is_dir():

@@ -7,6 +7,7 @@ import sys
 import threading
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 from pkgutil import resolve_name
 from typing import NamedTuple, cast
 
@@ -91,7 +92,7 @@ def preview(cli: CliContext, name: str, options: PreviewOptions) -> None:
     with stage_process(stage):  # addresses use paths relative to its directory
         if source.in_kafka:
             sample = _newest(cli, source, options.limit, moves=uses_shared(unit))
-        elif (records := _sample(cli, unit.name, stage.spec, options.limit)) is not None:
+        elif (records := _sample(cli, home, unit.name, stage.spec, options.limit)) is not None:
             sample = _Sample(records, {})
         else:
             return
@@ -213,9 +214,10 @@ def _newest(cli: CliContext, source: Address, limit: int, *, moves: bool) -> _Sa
     return _Sample([record for _, record in latest], topics)
 
 
-def _sample(cli: CliContext, name: str, stage: StageSpec, limit: int) -> list[Record] | None:
+def _sample(cli: CliContext, home: Path, name: str, stage: StageSpec, limit: int) -> list[Record] | None:
     """The latest records of a source that is not a topic; None if it has only listed its contents."""
-    with closing(source_of(routes_of(stage, 1, threading.Event())[0]._replace(stage_name=name))) as source:
+    route = routes_of(stage, 1, threading.Event())[0]._replace(stage_name=name, home=str(home))
+    with closing(source_of(route)) as source:
         if browse := SOURCES[parse_address(stage.source).kind].preview:
             source.open()
             records, rows, warning = cast(Preview, resolve_name(browse)(source, limit))

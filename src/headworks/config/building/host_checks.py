@@ -28,11 +28,13 @@ from headworks.config.needed_extras import TOLERATED, declared_extras
 from headworks.config.reading.variables import late_references, secrets_in
 from headworks.config.run_environment import Finder, ProgramFinder, search_path, user_path
 from headworks.config.secrets import secret_hint, secret_problem
+from headworks.connectors.table import driver_plugin_of
 from headworks.errors import Error, NotFound, Unavailable
 from headworks.foundation.procfs import CGROUP_V2_HINT, has_cgroup_v2
 from headworks.model.containers import ENTRYPOINT
 from headworks.model.replication import Definition, ReplicaMember
 from headworks.model.specs import EnvFile, UnitSpec
+from headworks.model.stages import StageSpec
 from headworks.native.accounts import account_named, account_of, effective_uid, gid_named, groups_of
 from headworks.native.limits import hard_limit
 from headworks.native.paths import HAS_MODE_BITS
@@ -86,6 +88,7 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
     find, cpu_count = ProgramFinder(), os.cpu_count() or 1
     missing_extras: list[tuple[Declared, str, str]] = []
     env_files: dict[tuple[EnvFile, ...], list[Declared]] = {}
+    driver_stages: list[tuple[Declared, StageSpec]] = []
     for declared, spec in units:
         if checks.home is not None:
             _check_secrets(declared, spec, checks.home, checks.pending_secrets)
@@ -100,6 +103,8 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
         ]
         if spec.stage is not None and spec.stage.plugin and checks.home is not None:
             _check_plugin(declared, spec.stage.plugin, checks.home)
+        if spec.stage is not None and driver_plugin_of(spec.stage.source):
+            driver_stages.append((declared, spec.stage))
         if spec.cpus and spec.cpus[-1] >= cpu_count:
             declared.refuse(
                 ("cpus" if declared.settings.cpus else "cpu_affinity",),
@@ -110,6 +115,10 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
             env_files.setdefault(files, []).append(declared)
     _check_env_files(env_files)
     _report_extras(missing_extras)
+    if driver_stages and checks.home is not None:
+        from headworks.config.building.driver_checks import check_drivers
+
+        check_drivers(driver_stages, checks.home)
 
 
 def _check_container_command(declared: Declared, spec: UnitSpec) -> None:
@@ -156,7 +165,7 @@ def _check_plugin(declared: Declared, name: str, home: str) -> None:
     from headworks import plugins
 
     try:
-        plugins.find(home, name)
+        plugins.find(home, name, plugins.TRANSFORM)
     except NotFound as error:
         declared.warn(("plugin",), f"the plugin `{name}` is not installed, so `{declared.name}` cannot run", error.hint)
 

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from headworks.config.building.declared import Declared
-from headworks.connectors.declaration import UNRESOLVED
-from headworks.connectors.table import SOURCES, parse_address
+from headworks.connectors.table import SOURCES, parse_with_placeholders
 from headworks.model.specs import TopicSpec
 from headworks.model.stages import StageSpec
 
@@ -34,7 +32,7 @@ def check_raw_topics(stages: Sequence[tuple[Declared, StageSpec]], topics: Mappi
 
 def _has_transient_payloads(source: str) -> bool:
     try:
-        connector = SOURCES[parse_address(re.sub(r"\$\{[^}]*\}", UNRESOLVED, source)).kind]
+        connector = SOURCES[parse_with_placeholders(source).kind]
     except (ValueError, KeyError):  # already reported
         return True
     return not (connector.replayable or connector.check_fields)

@@ -22,9 +22,9 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import VariableError, expand
 from headworks.config.schema.stages import Stage
-from headworks.connectors.declaration import COMMIT_INTERVAL_S, UNRESOLVED
+from headworks.connectors.declaration import COMMIT_INTERVAL_S, unresolved_options
 from headworks.connectors.fields import check_fields
-from headworks.connectors.table import SOURCES, TARGETS, connector_by_prefix, parse_address
+from headworks.connectors.table import SOURCES, TARGETS, connector_by_prefix, parse_address, parse_with_placeholders
 from headworks.errors import Error
 from headworks.foundation.durations import duration_text
 from headworks.model.limits import ARGUMENT_BYTES_MAX, NAME
@@ -33,7 +33,6 @@ from headworks.model.stage_graph import filtered_replicas
 from headworks.model.stages import (
     FORMAT_FIELD,
     SHARED,
-    Address,
     StageSpec,
     StateSpec,
     group_of,
@@ -45,7 +44,6 @@ from headworks.records.sql.text import groups_by_key
 PROGRAM = ("python", "-m", "headworks.stage")  # `python` is replaced with Headworks' interpreter at each start
 WINDOW_S_MIN = 0.1
 SQL_CHARS_MAX = 100_000
-_REFERENCE = re.compile(r"\$\{[^}]*\}")
 
 
 def build_stage(declared: Declared) -> StageSpec | None:
@@ -245,21 +243,16 @@ def _address(declared: Declared, written: str, *path: str | int) -> str:
     if (connector := table.get(address.kind)) is None:
         declared.refuse(path, f"`{address.kind}:` cannot be a {role}", f"supported {role}s: {', '.join(table)}")
         return text
-    for name in sorted(address.options.keys() - connector.options.keys()):
-        declared.warn(path, f"the option `{name}` has no effect on a {role}", "remove it")
+    if not connector.driver_plugin(address):
+        for name in sorted(address.options.keys() - connector.options.keys()):
+            declared.warn(path, f"the option `{name}` has no effect on a {role}", "remove it")
     if warning := connector.warn(address):
         declared.warn(path, warning.message, warning.hint)
     declared.deprecate_tls_options(path, address.options)
-    unresolved = [name for name in address.options if re.search(rf"[?&#]{re.escape(name)}=[^&]*\$\{{", text)]
-    if problem := connector.problem(address, unresolved):
+    if problem := connector.problem(address, unresolved_options(text, address)):
         hint = did_you_mean(*problem.misspelled) if problem.misspelled else problem.hint
         declared.refuse(path, problem.message, hint)
     return text
-
-
-def parse_with_placeholders(text: str) -> Address:
-    """Parse an address with a placeholder for each unexpanded `${…}`."""
-    return parse_address(_REFERENCE.sub(UNRESOLVED, text))
 
 
 def _sql(declared: Declared, settings: Stage, lookups: Mapping[str, str]) -> str:

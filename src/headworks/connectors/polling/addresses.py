@@ -11,6 +11,7 @@ from headworks.errors import Refused
 from headworks.model.report_limits import value_fault
 from headworks.model.stages import Address
 
+DRIVER_NAME = "[a-z][a-z0-9-]{0,62}"  # of a plugin; it is a URL scheme
 SERVER_COLUMNS = ("name", "host", "port")
 NAME_CHARS_MAX = 128  # of a device in a list
 _OCTET = r"(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"

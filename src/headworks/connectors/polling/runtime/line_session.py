@@ -39,7 +39,7 @@ class LineSession:
         except NoConnection:
             await self.close()
             raise
-        except (Exception, asyncio.CancelledError) as error:
+        except (Exception, SystemExit, asyncio.CancelledError) as error:
             if (task := asyncio.current_task()) and task.cancelling():
                 raise
             await self.close()

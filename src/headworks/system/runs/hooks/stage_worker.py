@@ -10,8 +10,7 @@ import hashlib
 import re
 from functools import lru_cache
 
-from headworks.connectors.declaration import UNRESOLVED
-from headworks.connectors.table import SOURCES, parse_address
+from headworks.connectors.table import SOURCES, driver_plugin_of, parse_with_placeholders
 from headworks.home import Layout
 from headworks.host.stage_workers import DIRECTORY_VARIABLE, POOL_VARIABLE, RULES_POOL, WATCHDOG_S, WATCHDOG_VARIABLE
 from headworks.model.specs import PlatformSpec, UnitSpec
@@ -44,6 +43,8 @@ def shares_worker(unit: UnitSpec) -> bool:
         return False
     if unit.stage is None or unit.own_process or unit.stage.program or unit.stage.plugin or unit.stage.instances > 1:
         return False
+    if driver_plugin_of(unit.stage.source):
+        return False
     has_identity = unit.user or unit.group or unit.umask is not None or unit.tty or unit.stdin != "null"
     has_limits = unit.needs_cgroup or unit.limits or unit.nice or unit.cpus or unit.watchdog_s
     has_signals = unit.stop.signal.upper().removeprefix("SIG") not in ("TERM", "INT") or unit.reload_signal
@@ -72,4 +73,4 @@ def _preferred_pool(stage: StageSpec) -> str:
 
 @lru_cache(maxsize=4096)
 def _kind(address: str) -> str:
-    return parse_address(re.sub(r"\$\{[^}]*\}", UNRESOLVED, address)).kind
+    return parse_with_placeholders(address).kind

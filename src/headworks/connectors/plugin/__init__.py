@@ -1,0 +1,1 @@
+"""Polled sources whose driver is a plugin. Start at `declaration.py`."""

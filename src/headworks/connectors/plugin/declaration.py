@@ -1,0 +1,60 @@
+"""`plugin:DRIVER://HOST`: devices that an installed driver polls. See `runtime/source.py`.
+
+All drivers share one scheme, so every process and node can parse the address, whether or not it has the plugin.
+`config/building/driver_checks.py` lets the driver validate its own options and fields.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from urllib.parse import unquote
+
+from headworks.connectors.declaration import FieldProblem, Problem, Scheme, split_options
+from headworks.connectors.polling.addresses import DRIVER_NAME, has_valid_server, is_list
+from headworks.connectors.polling.connector import polled_source
+from headworks.connectors.polling.fields import FIELDS_MAX, check_field_name, split_definition
+from headworks.connectors.polling.lists import hosts_format
+from headworks.model.stages import Address
+
+_FORMS = "plugin:DRIVER://HOST:PORT or plugin:DRIVER:/dev/ttyUSB0"
+_LOCATION = re.compile(rf"{DRIVER_NAME}:(?://[^/@#]+(?:/[^#]*)?|(?P<port>/[^/:][^/]*(?:/[^/]+)*))")
+
+
+def driver_name(address: Address) -> str:
+    """The name of the driver's entry point."""
+    return address.place.partition(":")[0]
+
+
+def _parse(text: str, _declared: Collection[str]) -> Address:
+    """Accepts all options, because only the driver knows them."""
+    names = {pair.partition("=")[0] for pair in text.partition("?")[2].split("&")}
+    location, options = split_options(text, names)
+    if not (match := _LOCATION.fullmatch(location)) or not location.isprintable():
+        raise ValueError(f"invalid address of a driver; write {_FORMS}, with any credentials as options")
+    return Address("plugin", location, "", options, unquote(match["port"] or ""))
+
+
+def _validate(address: Address) -> Problem | None:
+    if is_list(address) and "name" in address.options:
+        return Problem("the names of a list belong in `hosts`", "remove the option `name`")
+    if not address.resource and not has_valid_server(address):
+        return Problem("the address has no valid host and port", f"write {_FORMS}")
+    return None
+
+
+def _check_fields(_address: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
+    if not 0 < len(fields) <= FIELDS_MAX:
+        yield FieldProblem("", f"a polled source needs 1 to {FIELDS_MAX} `fields`", "write `fields: {NAME: ADDRESS}`")
+    for name, text in fields.items():
+        try:
+            check_field_name(name)
+            split_definition(text)
+        except ValueError as error:
+            message, _, hint = str(error).partition("; ")
+            yield FieldProblem(name, message, hint)
+
+
+_SCHEME = Scheme("plugin", "a driver", _parse, form="plugin:DRIVER://HOST", since="0.5.0")
+_SOURCE = polled_source(_SCHEME, "headworks.connectors.plugin.runtime.source:PluginSource", _validate, _check_fields)
+SOURCES = (_SOURCE._replace(hosts=hosts_format("plugin:DRIVER://*"), driver_plugin=driver_name),)

@@ -1,0 +1,1 @@
+"""The part of the plugin connector that runs in a stage."""

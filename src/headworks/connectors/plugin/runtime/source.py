@@ -1,0 +1,34 @@
+"""The poller with a driver from an installed package."""
+
+from __future__ import annotations
+
+from headworks import plugins
+from headworks.connectors.plugin.declaration import driver_name
+from headworks.connectors.polling.devices import resolve_stage
+from headworks.connectors.polling.runtime.source import PolledSource
+from headworks.errors import Unavailable
+from headworks.stage.plugin_loading import PluginWatch, load_driver
+from headworks.stage.route import Route
+from headworks.streams.log.record_batch import Record
+
+
+class PluginSource(PolledSource):
+    """Restarts when the plugin is replaced. If it is removed, polling continues, because readings cannot wait."""
+
+    def __init__(self, route: Route) -> None:
+        plugin = plugins.find(route.home, driver_name(route.source), plugins.DRIVER)
+        self._watch = PluginWatch(route.home, plugin)
+        self._plugin_warning = ""
+        driver = load_driver(plugin)
+        super().__init__(route, driver, resolve_stage(driver, route.source, route.spec, route.stage_name).checked())
+
+    def receive(self, wait_s: float) -> list[Record]:
+        try:
+            self._watch.check()
+            self._plugin_warning = ""
+        except Unavailable as error:
+            self._plugin_warning = error.message
+        return super().receive(wait_s)
+
+    def current_warning(self) -> str:
+        return "; ".join(filter(None, (self._plugin_warning, super().current_warning())))

@@ -1,0 +1,29 @@
+"""The public interface for drivers of polled protocols. See docs/devices/drivers.md, and `testing.py` for tests."""
+
+from headworks.connectors.polling.driver import (
+    Bad,
+    Device,
+    DeviceUnavailable,
+    Driver,
+    DriverOption,
+    NoConnection,
+    Point,
+    Result,
+    Session,
+    Suspect,
+    Value,
+)
+
+__all__ = [
+    "Bad",
+    "Device",
+    "DeviceUnavailable",
+    "Driver",
+    "DriverOption",
+    "NoConnection",
+    "Point",
+    "Result",
+    "Session",
+    "Suspect",
+    "Value",
+]

@@ -1,0 +1,199 @@
+"""The contract of drivers. Subclass `DriverContract` in a pytest module; see docs/devices/drivers.md.
+
+The real poller reads a simulated device through a relay that injects faults. Whatever happens, a reading must be
+correct or bad, a poll must end, and the driver must recover.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
+from typing import Any, ClassVar, Literal
+
+from headworks.connectors.polling.devices import parse_options, resolve_stage
+from headworks.connectors.polling.driver import Driver
+from headworks.connectors.polling.runtime.lines import DeviceState, PolledLine
+from headworks.drivers.faulty_relay import LOOPBACK, Fault, FaultyRelay, faulty_relay, unchanged
+from headworks.model.stages import Address, StageSpec
+from headworks.native import event_loop
+
+__all__ = ["DriverContract"]
+
+HANG_TIMEOUTS = 30  # a poll or a recovery that takes this many timeouts has failed
+_UNKNOWN = "unknown_field"
+
+
+class _Bench:
+    """One device behind the relay."""
+
+    def __init__(self, contract: DriverContract, relay: FaultyRelay, fields: Mapping[str, str]) -> None:
+        self._contract = contract
+        self._limit_s = HANG_TIMEOUTS * contract.timeout_s
+        self.relay = relay
+        self.runner = asyncio.Runner(loop_factory=event_loop.new_loop)
+        driver = contract.driver()
+        options = {**contract.options, "timeout": f"{contract.timeout_s}s"}
+        address = Address("test", f"test://{LOOPBACK}:{relay.port}{contract.path}", "", options)
+        (polled,) = resolve_stage(driver, address, StageSpec("", (), fields=tuple(fields.items())), "device").checked()
+        self.state = DeviceState(polled)
+        self.line = PolledLine(driver, [self.state], every_s=contract.timeout_s)
+
+    @contextmanager
+    def device(self) -> Iterator[None]:
+        """Switch the device on, and wait until it is read."""
+        with self._contract.counterpart() as port:
+            self.relay.device_port = port
+            try:
+                self.recover()
+                yield
+            finally:
+                self.relay.device_port = 0
+
+    def poll(self, fault: Fault = unchanged) -> bool:
+        """Whether all expected values were read. Fails if one is wrong."""
+        self.relay.fault = fault
+        self.runner.run(self._poll())
+        readings = {name: self.state.readings[name] for name in self._contract.expected}
+        for name, expected in self._contract.expected.items():
+            assert readings[name] in (expected, None), f"`{name}` is {readings[name]!r} instead of {expected!r} or bad"
+        is_complete = None not in readings.values()
+        assert is_complete or self.state.outage or self.state.reasons, "a reading is missing without a reason"
+        return is_complete
+
+    def recover(self, fault: Fault = unchanged) -> None:
+        """Poll until all values are read."""
+        deadline = time.monotonic() + self._limit_s
+        while not self.poll(fault):
+            assert time.monotonic() < deadline, f"cannot read the device: {self.state.outage or self.state.problems}"
+            time.sleep(self._contract.timeout_s / 10)
+
+    async def _poll(self) -> None:
+        try:
+            async with asyncio.timeout(self._limit_s):
+                await self.line.poll(lambda _: None)
+        except TimeoutError:
+            raise AssertionError("the driver does not apply `Device.timeout_s`") from None
+
+
+class DriverContract:
+    """Set the attributes, and implement `counterpart`."""
+
+    driver: ClassVar[type[Driver[Any]]]
+    fields: ClassVar[Mapping[str, str]]  # as in a stage
+    expected: ClassVar[Mapping[str, object]]  # their scaled values; at least two must differ
+    unknown_field: ClassVar[str]  # a valid definition that the counterpart does not have
+    options: ClassVar[Mapping[str, str]] = {}
+    path: ClassVar[str] = ""
+    transport: ClassVar[Literal["tcp", "udp"]] = "tcp"
+    timeout_s: ClassVar[float] = 1.0
+
+    def counterpart(self) -> AbstractContextManager[int]:
+        """Run a device with constant values on 127.0.0.1, and yield its port."""
+        raise NotImplementedError
+
+    def test_values_are_read(self) -> None:
+        assert len(set(self.expected.values())) > 1, "`expected` needs different values to detect swapped responses"
+        with self._bench() as bench, bench.device():
+            bench.recover()
+            assert not bench.state.reasons, bench.state.problems
+
+    def test_an_unknown_point_fails_alone(self) -> None:
+        with self._bench({_UNKNOWN: self.unknown_field}) as bench, bench.device():
+            assert bench.state.readings[_UNKNOWN] is None, "an unknown point has a value"
+            assert _UNKNOWN in bench.state.reasons, "an unknown point must be `Bad`"
+
+    def test_a_dead_device_is_bad_until_it_restarts(self) -> None:
+        with self._bench() as bench:
+            for _ in range(2):
+                assert not bench.poll() and bench.state.outage, "a dead device must raise an exception"
+                with bench.device():
+                    bench.recover()
+
+    def test_a_silent_device_does_not_block_the_event_loop(self) -> None:
+        loop_has_run = threading.Event()
+        observations = []
+
+        def swallow(_: bytes) -> list[bytes]:
+            loop_has_run.clear()
+            loop.call_soon_threadsafe(loop_has_run.set)
+            observations.append(loop_has_run.wait(0.8 * self.timeout_s))
+            if not observations[-1]:
+                raise ConnectionError  # releases the driver
+            return []
+
+        with self._bench() as bench, bench.device():
+            loop = bench.runner.get_loop()
+            for _ in range(3):  # a busy machine may also delay the loop
+                assert not bench.poll(swallow), "the driver repeats previous values"
+                bench.recover()
+                if any(observations):
+                    return
+        raise AssertionError("the driver blocks the event loop; use `asyncio.to_thread`")
+
+    def test_a_late_response_is_not_taken_for_another_one(self) -> None:
+        def delay_once(response: bytes) -> Iterator[bytes]:
+            bench.relay.fault = unchanged
+            time.sleep(1.5 * self.timeout_s)
+            yield response
+
+        with self._bench() as bench, bench.device():
+            bench.poll(delay_once)
+            for _ in range(3):
+                bench.recover()
+
+    def test_fragmented_responses_are_reassembled(self) -> None:
+        """Datagrams cannot be fragmented, but they can arrive twice."""
+
+        def fragment(response: bytes) -> Iterator[bytes]:
+            for piece in filter(None, (response[:1], response[1:-3], response[1:][-3:])):
+                yield piece
+                time.sleep(0.005)
+
+        with self._bench() as bench, bench.device():
+            for _ in range(2):
+                bench.recover(fragment if self.transport == "tcp" else lambda response: [response, response])
+
+    def test_a_truncated_response_is_never_a_value(self) -> None:
+        def truncate(size_bytes: int, response: bytes) -> Iterator[bytes]:
+            yield response[:-size_bytes]
+            raise ConnectionError
+
+        with self._bench() as bench, bench.device():
+            for size_bytes in range(1, 5):
+                bench.poll(partial(truncate, size_bytes))
+                bench.recover()
+
+    def test_garbage_is_never_a_value(self) -> None:
+        with self._bench() as bench, bench.device():
+            for noise in (random.Random(0).randbytes(40), b"?\r\n?\r\n"):
+                assert not bench.poll(partial(_replace_with, noise)), "the driver repeats previous values"
+                bench.recover()
+
+    def test_invalid_definitions_raise_value_error(self) -> None:
+        driver = self.driver()
+        options, _ = parse_options(driver, self.options)
+        chance = random.Random(0)
+        for definition in list(self.fields.values()) * 100:
+            start, end = sorted(chance.choices(range(len(definition) + 1), k=2))
+            text = definition[:start] + chance.choice(["", "-", " x ", "²", "9" * 30, ".", ":"]) + definition[end:]
+            with suppress(ValueError):
+                driver.point(text.strip() or "?", options)
+
+    @contextmanager
+    def _bench(self, more_fields: Mapping[str, str] = {}) -> Iterator[_Bench]:
+        with faulty_relay(self.transport) as relay:
+            bench = _Bench(self, relay, {**more_fields, **self.fields})
+            with bench.runner:
+                try:
+                    yield bench
+                finally:
+                    bench.runner.run(bench.line.session.close())
+
+
+def _replace_with(noise: bytes, _response: bytes) -> list[bytes]:
+    return [noise]
