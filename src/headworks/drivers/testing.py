@@ -34,6 +34,7 @@ class _Bench:
     def __init__(self, contract: DriverContract, relay: FaultyRelay, fields: Mapping[str, str]) -> None:
         self._contract = contract
         self._limit_s = HANG_TIMEOUTS * contract.timeout_s
+        self._expected = {name: value for name, value in contract.expected.items() if name in fields}
         self.relay = relay
         self.runner = asyncio.Runner(loop_factory=event_loop.new_loop)
         driver = contract.driver()
@@ -58,8 +59,8 @@ class _Bench:
         """Whether all expected values were read. Fails if one is wrong."""
         self.relay.fault = fault
         self.runner.run(self._poll())
-        readings = {name: self.state.readings[name] for name in self._contract.expected}
-        for name, expected in self._contract.expected.items():
+        readings = {name: self.state.readings[name] for name in self._expected}
+        for name, expected in self._expected.items():
             assert readings[name] in (expected, None), f"`{name}` is {readings[name]!r} instead of {expected!r} or bad"
         is_complete = None not in readings.values()
         assert is_complete or self.state.outage or self.state.reasons, "a reading is missing without a reason"
@@ -103,7 +104,7 @@ class DriverContract:
             assert not bench.state.reasons, bench.state.problems
 
     def test_an_unknown_point_fails_alone(self) -> None:
-        with self._bench({_UNKNOWN: self.unknown_field}) as bench, bench.device():
+        with self._bench({_UNKNOWN: self.unknown_field, **self.fields}) as bench, bench.device():
             assert bench.state.readings[_UNKNOWN] is None, "an unknown point has a value"
             assert _UNKNOWN in bench.state.reasons, "an unknown point must be `Bad`"
 
@@ -116,7 +117,7 @@ class DriverContract:
 
     def test_a_silent_device_does_not_block_the_event_loop(self) -> None:
         loop_has_run = threading.Event()
-        observations = []
+        observations: list[bool] = []
 
         def swallow(_: bytes) -> list[bytes]:
             loop_has_run.clear()
@@ -163,10 +164,11 @@ class DriverContract:
             yield response[:-size_bytes]
             raise ConnectionError
 
-        with self._bench() as bench, bench.device():
-            for size_bytes in range(1, 5):
-                bench.poll(partial(truncate, size_bytes))
-                bench.recover()
+        for name in self.expected:  # alone, or the failure of the next request would hide the wrong value
+            with self._bench({name: self.fields[name]}) as bench, bench.device():
+                for size_bytes in range(1, 5):
+                    bench.poll(partial(truncate, size_bytes))
+                    bench.recover()
 
     def test_garbage_is_never_a_value(self) -> None:
         with self._bench() as bench, bench.device():
@@ -185,9 +187,9 @@ class DriverContract:
                 driver.point(text.strip() or "?", options)
 
     @contextmanager
-    def _bench(self, more_fields: Mapping[str, str] = {}) -> Iterator[_Bench]:
+    def _bench(self, fields: Mapping[str, str] | None = None) -> Iterator[_Bench]:
         with faulty_relay(self.transport) as relay:
-            bench = _Bench(self, relay, {**more_fields, **self.fields})
+            bench = _Bench(self, relay, fields or self.fields)
             with bench.runner:
                 try:
                     yield bench

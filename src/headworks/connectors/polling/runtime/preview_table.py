@@ -9,6 +9,7 @@ import msgspec
 
 from headworks.connectors.polling.driver import Device, Driver
 from headworks.connectors.polling.runtime.lines import DeviceState
+from headworks.foundation.addresses import join_host_port
 
 COMPLETE_ROWS_MAX = 200  # in a longer table, only one device has all its fields
 
@@ -30,6 +31,5 @@ def preview_table(driver: Driver[Any], states: Sequence[DeviceState]) -> list[li
 
 
 def _location(driver: Driver[Any], device: Device) -> str:
-    host = f"[{device.host}]" if ":" in device.host else device.host
     options = [f"{name}={device.options[name]}" for name, option in driver.options.items() if option.per_device]
-    return " ".join([f"{host}:{device.port}" if host else device.path, *options])
+    return " ".join([join_host_port(device.host, device.port) if device.host else device.path, *options])
