@@ -14,6 +14,7 @@ from headworks.connectors.declaration import (
     UNRESOLVED,
     Connector,
     Scheme,
+    file_path,
     interval,
     split_path,
 )
@@ -78,14 +79,17 @@ def local_path(text: str) -> str:
     """The file or directory in an address, relative to the stage's directory. Empty for other addresses."""
     try:
         address = parse_address(text)
-    except ValueError:
-        return ""
+    except ValueError:  # a variable may stand for the options
+        prefix, _, location = text.partition("?")[0].partition(":")
+        is_local = prefix in _BY_PREFIX and _BY_PREFIX[prefix].is_local and "://" not in location
+        return file_path(location) if is_local else ""
     return address.place if SCHEMES[address.kind].is_local else ""
 
 
 def plain_table(address: Address) -> str:
     """The table or topic, spelled as in the claims of positions."""
-    return SCHEMES[address.kind].plain_name(address.name)
+    scheme = SCHEMES.get(address.kind)  # all live sources claim their positions under one kind
+    return scheme.plain_name(address.name) if scheme else address.name
 
 
 def parse_with_placeholders(text: str) -> Address:

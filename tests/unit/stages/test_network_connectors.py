@@ -12,7 +12,7 @@ import pytest
 from headworks import extras
 from headworks.connectors.http.runtime.endpoint import retry_after_s
 from headworks.connectors.http.runtime.json_bodies import records_in
-from headworks.connectors.table import SOURCES, TARGETS, commit_interval_s, parse_address
+from headworks.connectors.table import SOURCES, TARGETS, commit_interval_s, local_path, parse_address
 from headworks.errors import Refused
 from support.config import loaded_from
 
@@ -96,3 +96,8 @@ def test_random_input_is_parsed_or_rejected() -> None:
         for table in (SOURCES, TARGETS):
             if address.kind in table:
                 table[address.kind].problem(address)
+
+
+def test_a_local_path_is_found_despite_variables_in_the_options():
+    assert local_path("sqlite:data/plant.db?${env:OPTIONS}") == "data/plant.db"
+    assert local_path("parquet:s3://${secret:bucket}?${env:OPTIONS}") == ""
