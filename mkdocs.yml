@@ -51,6 +51,7 @@ nav:
       - devices/modbus.md
       - devices/opcua.md
       - devices/device-lists.md
+      - devices/list-files.md
       - devices/mqtt.md
       - devices/mosquitto.md
       - devices/http.md

@@ -107,6 +107,7 @@ class Loaded:
     folders: tuple[str, ...] = ()  # directories searched by `include:` patterns
     provisioning: Provisioning = field(default_factory=Provisioning, repr=False)
     deprecations: tuple[Diagnostic, ...] = ()  # only `hw validate` shows them
+    list_files: tuple[str, ...] = ()  # of `hosts` and `tags`
 
     @cached_property
     def origins(self) -> dict[str, str]:
@@ -300,6 +301,7 @@ class Loading:
                 {client.secret for client in bindings.replica_clients(units.values())},
             ),
             tuple(sorted(self.report.deprecations)),
+            list_files=tuple(sorted(self.report.list_files)),
         )
 
     def _variables(self) -> dict[str, str]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Collection, Sequence
+from decimal import Decimal
 from typing import Any
 
 import msgspec
@@ -16,6 +17,7 @@ import msgspec
 from headworks.model.field_types import BOOLEAN, FLOAT64, INT64, TEXT, FieldType
 
 DEVICES_MAX, TAGS_MAX = 2000, 20_000
+UNIT_CHARS_MAX = 32
 DEVICE_COLUMNS = ("name", "host", "port", "unit_id")
 NODE_COLUMNS = ("name", "node")
 Row = dict[str, Any]
@@ -41,6 +43,13 @@ def unpack(text: str) -> list[Row]:
 
     columns = msgspec.json.decode(lzma.decompress(base64.b64decode(text)))
     return [dict(zip(columns, cells, strict=True)) for cells in zip(*columns.values(), strict=True)]
+
+
+def plain_cell(cell: Decimal | bool | str | None) -> Any:
+    """A cell as a JSON value."""
+    if isinstance(cell, Decimal):
+        return int(cell) if abs(cell) < 1 << 63 and cell == int(cell) else float(cell)
+    return cell
 
 
 def further(row: Row, known: Collection[str]) -> Row:

@@ -4,10 +4,40 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from headworks.connectors.device_lists import Row
+from headworks.connectors.list_files.findings import Findings
 from headworks.errors import Refused
 from headworks.model.stages import Address
+
+
+class Lookalike(NamedTuple):
+    """Columns that the user must map, unless one of `settings` has a column. The others are regular expressions."""
+
+    titles: str
+    settings: tuple[str, ...]
+    cells: str = ".+"  # at least one must match
+
+
+@dataclass
+class ListTable:
+    """A list while it is being read."""
+
+    rows: dict[int, Row]  # by line; the cells by setting
+    titles: Mapping[str, str]  # by setting
+    other_titles: Sequence[str]
+    mapped: Collection[str]  # the settings that the option `map` assigns
+    is_native: bool  # the required columns have our own titles, so the conventions of the manual apply
+    options: Mapping[str, str]
+    delimiter: str  # empty for a workbook
+    findings: Findings
+    decimal_marks: str = ".,"  # the separators that are still possible
+    headings: dict[int, str] = field(default_factory=dict)  # by line
+
+    def cells(self, setting: str) -> list[str]:
+        """The non-empty cells of a column."""
+        return [row[setting] for row in self.rows.values() if row.get(setting)]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -16,7 +46,16 @@ class ListFormat:
 
     columns: tuple[str, ...]  # the settings; `scale` and `offset` are numbers, and all others strings
     required: tuple[str, ...]
-    synonyms: Mapping[str, str] = field(default_factory=dict)  # protocol-specific titles, and their columns
+    # The columns of which one can replace a required one; none if `normalize` supplies it.
+    alternatives: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    # Protocol-specific titles by setting, separated by spaces. It may add settings for `normalize`.
+    titles: Mapping[str, str] = field(default_factory=dict)
+    # By setting, a pattern for cells that identify its column under a vague title such as `Type`.
+    contents: Mapping[str, str] = field(default_factory=dict)
+    lookalikes: tuple[Lookalike, ...] = ()
+    options: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # of the file's address, with any choices
+    keeps_other_columns: bool = True  # as fields; otherwise they are ignored
+    released_synonyms: Mapping[str, str] | None = None  # only for a format of 0.4.0; see `list_files/literal.py`
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,7 +77,10 @@ class TagsFormat(ListFormat):
 
     translate: Callable[[Row], Row]  # returns the row to store; optional columns may be missing or None
     definition: str  # the column of a stored row that has the syntax of `fields`
-    keeps_other_columns: bool = False  # otherwise they are ignored
+    keeps_other_columns: bool = False
+    has_free_names: bool = False  # names may have any letter, `.` and `-`; otherwise they are ASCII identifiers
+    location_columns: tuple[str, ...] = ("address", "type")  # distinguish rows with the same name and address
+    normalize: Callable[[ListTable], None] = lambda _: None  # rewrites vendors' notations before `translate`
     # Validates the stored rows, which may be none, together with the names in `fields`.
     check: Callable[[Address, Collection[str], Sequence[Row]], None] = lambda _address, _fields, _rows: None
 

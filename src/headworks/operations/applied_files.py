@@ -43,6 +43,8 @@ def note_files(home: Path, loaded: Loaded) -> None:
     }
     if recipe_files := loaded.provisioning.user_files():
         record["recipe_files"] = list(map(as_typed, recipe_files))
+    if loaded.list_files:
+        record["list_files"] = list(map(as_typed, loaded.list_files))
     if watched := watched_directories(units):
         record |= {"folders": watched, "patterns": patterns_of(units)}
     if reads := files_read(home, units):

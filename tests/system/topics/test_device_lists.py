@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import tarfile
 from typing import Any
 from urllib.request import urlopen
 
@@ -14,6 +15,7 @@ from support.cli import Site, site
 from support.modbus_fleet import modbus_fleet
 from support.ports import free_port
 from support.waiting import wait_for
+from support.workbooks import sheet_xml, workbook
 
 STAGES = """
 stages:
@@ -68,13 +70,27 @@ def test_a_list_is_polled_edited_and_monitored() -> None:
 
 
 @pytest.mark.slow
+def test_a_vendors_workbook_is_polled_and_backed_up() -> None:
+    content = workbook(Map=sheet_xml("Register,Signal,Data type,Gain,Units\n400006,Tank level,U16,10,cm"))
+    with modbus_fleet(1) as fleet, site() as here:
+        (here.folder / "meters.csv").write_text(sheet(fleet.ports))
+        (here.folder / "map.xlsx").write_bytes(content)
+        here.up(STAGES + "    tags: xlsx:map.xlsx?map=gain:divisor\n")
+        wait_for(lambda: readings(here)["m0"]["tank_level"] == (100.5, "cm"))
+        here.hw("backup", str(here.folder / "backup.tar")).good()
+        with tarfile.open(here.folder / "backup.tar") as archive:
+            assert {"meters.csv", "map.xlsx"} <= {name.rpartition("/")[2] for name in archive.getnames()}
+
+
+@pytest.mark.slow
 def test_a_list_in_an_app_follows_deployments_and_rollbacks() -> None:
     with modbus_fleet(1) as fleet, site() as here:
         here.up()
         (app := here.folder / "plant").mkdir()
-        (app / "app.yaml").write_text(f"version: 1\napp: plant\n{STAGES}")
+        (app / "app.yaml").write_text(f"version: 1\napp: plant\n{STAGES}".replace("csv", "xlsx"))
         for hall in ("North", "South"):
-            (app / "meters.csv").write_text(sheet(fleet.ports).replace("North", hall))
+            cells = sheet(fleet.ports).replace("North", hall).replace(";", ",")
+            (app / "meters.xlsx").write_bytes(workbook(Meters=sheet_xml(cells)))
             here.hw("deploy", str(app)).good()
             wait_for(lambda hall=hall: readings(here)["m0"]["hall"][0] == hall)
         here.hw("rollback", "plant").good()

@@ -15,6 +15,7 @@ from support.config import loaded_from
 SCHEMA = '{"type": "object", "version": "2.0"}'
 KAFKA = "engines: {streams: 'kafka://k:9092'}\n"
 CAPTURE = "'postgresql://u@db/a?table=t&capture=changes'"
+LISTED = "fields: {v: coil 0}, to: out, from: 'modbus://*', hosts: [plc]"
 MODBUS = "fields: {v: holding 0 uint16}, to: out, from: 'modbus://plc?every=1s%s'"
 TABLE = "from: raw, to: 'sqlite:a.db?table=t'"
 POST = "from: raw, to: 'https://example.org/a%s'"
@@ -118,6 +119,8 @@ CASES = [
     ("3.5", rule("when: scrap / total > 0.05"), rule("when: scrap > 5, message: '{scrap} / h'")),
     ("3.5", rule("when: a > 5, until: a / b < 1"), rule("when: a > 5, until: a < 1")),
     ("3.5", converter("select wh / 1000 as kwh from records"), converter("select wh as kwh from records")),
+    ("`#N/A`", stage(LISTED), stage(MODBUS % "")),
+    ("`Multiplier`", stage(LISTED), stage(MODBUS % "")),
     ("`--from`", "zone: Europe/Berlin", service("zone: Europe/Berlin")),
     ("cannot be applied", service(), None),  # it affects every file
 ]

@@ -74,7 +74,7 @@ def test_thousands_of_node_ids_are_loaded(tmp_path: Path) -> None:
 ERRORS = [
     (HOSTS, "name,hall\na,1", "it has no column `host`"),
     (HOSTS, "name,host\n", "it has no rows"),
-    (HOSTS, "name,host\na,x\nb,", "line 3 has no `host`"),
+    (HOSTS, "name,host\na,x\nb,", "has no `host` (line 3 of list.csv)"),
     (HOSTS, "name,host\na,x\na,y", "the name `a` is also in line 2"),
     (HOSTS, "name,host\na,x\nb,X:503", "`a` has the same host"),
     (HOSTS, "name,host\na,192168100101", "format the column as text"),

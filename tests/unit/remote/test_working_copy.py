@@ -24,9 +24,11 @@ from headworks.cli.remote.live_data import LiveData
 from headworks.cli.remote.protocol import in_thread
 from headworks.cli.remote.working_copy import UploadedConfig, receive_config
 from headworks.config import Checks, ConfigError, load, render
+from headworks.config.reading.applied_from import applied_from
 from headworks.errors import Conflict, Refused
 from headworks.host import replaced_files
 from headworks.operations.applied_files import note_files
+from support.workbooks import sheet_xml, workbook
 
 HEAD = "version: 1\nplatform: test\n"
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -112,6 +114,16 @@ def plant(monkeypatch: pytest.MonkeyPatch) -> Iterator[Plant]:
 
 def test_the_staged_specification_equals_the_installed_one(plant: Plant) -> None:
     plant.apply(EXAMPLES / "station", overwrite=True)
+
+
+def test_a_workbook_is_installed_and_recorded_for_backups(plant: Plant) -> None:
+    content = workbook(Map=sheet_xml("Name,Register,Type\nTank level,400001,U16"))
+    (plant.ann / "map.xlsx").write_bytes(content)
+    stages = "\nstages: {tank: {from: 'modbus://127.0.0.1', tags: 'xlsx:map.xlsx', to: levels}}\n"
+    (plant.ann / "platform.yaml").write_text(config(1) + stages)
+    plant.apply(plant.ann)
+    assert (plant.live / "map.xlsx").read_bytes() == content
+    assert applied_from(plant.home).list_files == (str(plant.live / "map.xlsx"),)
 
 
 def test_only_files_that_were_sent_and_not_modified_are_removed(plant: Plant) -> None:

@@ -169,6 +169,11 @@ def is_alert_rule(unit: UnitSpec) -> bool:
     return unit.stage is not None and unit.stage.rule is not None and unit.stage.rule.notifies
 
 
+def has_lists(unit: UnitSpec) -> bool:
+    """A stage with `hosts` or `tags`."""
+    return unit.stage is not None and bool(unit.stage.devices or unit.stage.tags)
+
+
 def has_threshold(unit: UnitSpec) -> bool:
     """Whether a unit is the stage of a rule with `when`."""
     return unit.stage is not None and unit.stage.rule is not None and bool(unit.stage.rule.when)

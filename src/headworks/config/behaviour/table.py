@@ -244,6 +244,18 @@ CHANGES = {  # by the release that made them
             units(affected.archives_topic),
         ),
         BehaviourChange(
+            "spreadsheet errors",
+            "the next apply or deployment refuses a list with a value such as `#N/A` in a setting.",
+            units(affected.has_lists),
+        ),
+        BehaviourChange(
+            "lists",
+            "vendors' titles such as `Multiplier` apply in every device list, and an ambiguous column is an error.",
+            units(affected.has_lists),
+            edition=2,
+            before="a device list that 0.4.0 accepted keeps its meaning, and an ambiguous column is a warning.",
+        ),
+        BehaviourChange(
             "division",
             "`/` keeps the remainder in stages, rules and converters, so `7 / 2` is 3.5. For 3, write `7 // 2`.",
             affected.queries(divides),

@@ -116,17 +116,13 @@ def _with_fields(declared: Declared, settings: Stage, stage: StageSpec) -> Stage
         key, hint = "fields" if settings.fields else "format", "move it to the stage that writes the source topic"
         declared.refuse((key,), f"a stage with a `window` cannot have `{key}`", hint, key=True)
     fields = {name: declared.text(text, "fields", name) for name, text in settings.fields.items()}
-    lists = build_lists(declared, settings, address)
+    lists = build_lists(declared, settings, address, fields)
     is_complete = lists.is_valid and "fields" not in declared.wrong
     problems = (check or check_fields)(address, {**fields, **lists.fields}) if is_complete else ()
     for name, message, hint, is_warning in problems:
         report = declared.warn if is_warning else declared.refuse
-        if name not in lists.origins:
+        if name not in lists.fields:
             report(("fields", name) if name else ("from",), message, hint)
-            continue
-        report(("tags",), f"{message} ({lists.origins[name]})", hint)
-        if not is_warning:  # thousands of rows may have the same error
-            break
     return msgspec.structs.replace(
         stage,
         fields=(*fields.items(), *([(FORMAT_FIELD, settings.format)] if settings.format else [])),

@@ -49,6 +49,7 @@ class AppliedFrom(NamedTuple):
     folders: Mapping[str, tuple[str, ...]] = {}  # watched directories, and the units that watch them
     patterns: Mapping[str, list[tuple[str, str]]] = {}  # by unit: the directories and patterns of its file triggers
     recipe_files: tuple[str, ...] = ()  # of the user's own recipes, for backups
+    list_files: tuple[str, ...] = ()  # of `hosts` and `tags`, likewise
 
     @property
     def is_there(self) -> bool:
@@ -76,7 +77,7 @@ def applied_from(home: str | os.PathLike[str]) -> AppliedFrom:
             {str(path): FileState(*state) for path, state in data.get("states", {}).items()},
             {str(path): tuple(units) for path, units in data.get("folders", {}).items()},
             {unit: [(folder, glob) for folder, glob in pairs] for unit, pairs in data.get("patterns", {}).items()},
-            tuple(map(str, data.get("recipe_files", ()))),
+            tuple(map(str, data.get("recipe_files", ()))), tuple(map(str, data.get("list_files", ()))),
         )  # fmt: skip
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return AppliedFrom()

@@ -122,6 +122,7 @@ class Report(Struct):
     deprecations: dict[Diagnostic, None] = field(default_factory=dict)
     unreadable: set[Location] = field(default_factory=set)  # other errors there are not reported
     folders: dict[str, str] = field(default_factory=dict)
+    list_files: set[str] = field(default_factory=set)  # the paths of `hosts` and `tags`
 
     def directory_of(self, file: str) -> str:
         """The absolute path of the directory that contains a file."""

@@ -70,7 +70,7 @@ class Stage(Service):
     )
     tags: Annotated[Text | None, StoredIn(StageSpec, "tags")] = Field(
         default=None,
-        description="A file such as `csv:tags.csv` that lists Modbus registers or OPC UA nodes, besides `fields`.",
+        description="A file such as `csv:tags.csv` or `xlsx:tags.xlsx` with registers or nodes, besides `fields`.",
     )
     units: Annotated[dict[str, Text], StoredIn(StageSpec, "units")] = Field(
         default={},

@@ -120,3 +120,8 @@ def resolve_types(columns: Sequence[Column], delimiter: str) -> None:
             )
             raise Refused(message, hint=hint)
         column.marks = marks
+
+
+def possible_numbers(text: str, marks: str) -> set[Decimal]:
+    """The values of a cell with each of these decimal separators: none for text, and two for `1,000`."""
+    return {Decimal(text.translate(_NORMALIZE[mark])) for mark in marks if _NUMBERS[mark].fullmatch(text)}

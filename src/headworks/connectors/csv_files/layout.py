@@ -66,7 +66,7 @@ class TableLayout(NamedTuple):
     def rows(self, file: IO[str]) -> Iterator[CsvRow]:
         """Yield the data rows. Raises Refused for one with missing or extra fields."""
         count, row = len(self.names), None
-        for row in _read_rows(file, self.delimiter, self.last_line):
+        for row in read_rows(file, self.delimiter, self.last_line):
             if row.line >= self.data_line:
                 if not self.fits(row):
                     hint = "repair the line, omit a footer with --last-line, or check --delimiter and --header-line"
@@ -85,7 +85,7 @@ def detect_layout(file: IO[str], options: CsvOptions) -> TableLayout:
     first_line = options.header_line or (options.columns and options.data_line) or (2 if declared else 1)
 
     def sample(delimiter: str) -> list[CsvRow]:
-        rows = _read_rows(file, delimiter, options.last_line, strict=False)
+        rows = read_rows(file, delimiter, options.last_line, strict=False)
         return list(islice((row for row in rows if row.line >= first_line), SAMPLE_ROWS))
 
     if delimiter := (options.delimiter or "").replace("\\t", "\t") or (declared and declared[1]):
@@ -157,7 +157,8 @@ def _usual_length(rows: list[CsvRow]) -> int:
     return Counter(len(row.cells) for row in rows[len(rows) // 2 :]).most_common(1)[0][0]
 
 
-def _read_rows(file: IO[str], delimiter: str, last_line: int | None, *, strict: bool = True) -> Iterator[CsvRow]:
+def read_rows(file: IO[str], delimiter: str, last_line: int | None, *, strict: bool = True) -> Iterator[CsvRow]:
+    """Yield the non-blank rows, whatever their lengths. Raises Refused."""
     csv.field_size_limit(LINE_CHARACTERS_MAX)
     lines = islice(_lines(file), last_line)
     reader, line = csv.reader(lines, delimiter=delimiter, skipinitialspace=True, strict=strict), 1

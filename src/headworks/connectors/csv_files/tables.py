@@ -28,12 +28,13 @@ def read_table(
 ) -> CsvTable:
     """`options` are those of the address. `is_string` selects further text columns by name. Raises Refused."""
     try:
-        return _read(io.BytesIO(content), _csv_options(options), is_string)
+        return _read(io.BytesIO(content), csv_options(options), is_string)
     except Refused as error:
-        raise Refused(error.message, hint=_with_address_options(error.hint)) from error
+        raise Refused(error.message, hint=with_address_options(error.hint)) from error
 
 
-def _csv_options(options: Mapping[str, str]) -> CsvOptions:
+def csv_options(options: Mapping[str, str]) -> CsvOptions:
+    """Convert the validated options of an address."""
     lines = (int(options[name]) if name in options else None for name in ("header_line", "data_line", "last_line"))
     header_line, data_line, last_line = lines
     strings, nulls = (tuple(filter(None, options.get(name, "").split(","))) for name in ("string", "null"))
@@ -64,7 +65,7 @@ def _read(file: io.BytesIO, options: CsvOptions, is_string: Callable[[str], bool
     return CsvTable(list(filter(None, layout.names)), rows)
 
 
-def _with_address_options(hint: str) -> str:
+def with_address_options(hint: str) -> str:
     """Spell the command-line options in a hint as options of an address."""
     hint = re.sub(r"(--[a-z-]+) (?=N\b|a,b)|(?<=`)(--[a-z-]+) ", lambda match: f"{match[1] or match[2]}=", hint)
     return re.sub(r"--([a-z-]+)", lambda match: f"?{match[1].replace('-', '_')}", hint)

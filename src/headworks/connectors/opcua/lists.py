@@ -39,7 +39,9 @@ def _name_in_device(row: Row) -> str:
 TAGS = TagsFormat(
     columns=(*NODE_COLUMNS, "unit", "device"),
     required=NODE_COLUMNS,
-    synonyms={"node_id": "node", "nodeid": "node"},
+    titles={"node": "node_id address opc_ua_node_id opc_ua_node opc_node item_id"},
+    released_synonyms={"node_id": "node", "nodeid": "node", "factor": "scale"},
+    has_free_names=True,
     translate=_variable,
     definition="node",
     keeps_other_columns=True,

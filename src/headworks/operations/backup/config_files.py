@@ -52,7 +52,8 @@ def _normalized(path: str) -> str:
 def save_config(home: Path, state: State, archive: Archive, report: Report) -> None:
     """Add the configuration files to the archive."""
     applied = applied_from(home)
-    paths = {*applied.files, *applied.reads, *applied.recipe_files, *_scripts_in(applied.folder, home)}
+    paths = {*applied.files, *applied.reads, *applied.recipe_files, *applied.list_files}
+    paths.update(_scripts_in(applied.folder, home))
     for unit in state.spec.units.values() if state.spec is not None else ():
         if not unit.content:
             paths.update(_files_of(unit, home, applied.folder))

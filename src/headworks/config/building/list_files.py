@@ -1,0 +1,115 @@
+"""Opens the file of `hosts` or `tags`, and reports its problems. Read next: `connectors/list_files/`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from urllib.parse import unquote
+
+from headworks.config.building.declared import Declared
+from headworks.config.reading.regular_files import read_regular_file
+from headworks.connectors.declaration import choice, file_path, split_path
+from headworks.connectors.device_lists import Row
+from headworks.connectors.list_files.findings import Finding, Findings
+from headworks.connectors.list_formats import ListFormat
+from headworks.connectors.lookups import LOOKUPS
+from headworks.errors import Refused
+from headworks.model.stages import Address
+
+FILE_BYTES_MAX = 4 << 20
+_CSV_OPTIONS = LOOKUPS["csv"].options.keys() - {"every", "empty"}
+_OPTIONS = {
+    "csv": {*_CSV_OPTIONS, "map", "skip"},
+    "xlsx": {*_CSV_OPTIONS, "map", "skip", "sheet"} - {"encoding", "delimiter"},
+}
+Rows = dict[int, Row]  # by line
+
+
+def read_rows(
+    declared: Declared, key: str, text: str, list_format: ListFormat, validate: Callable[[Rows, Findings], Rows]
+) -> Rows | None:
+    """The result of `validate`, or None after reporting errors. Raises Refused if the file cannot be opened."""
+    from headworks.connectors.list_files.literal import read_literally
+    from headworks.connectors.list_files.reading import read_list
+
+    address = _file_address(text, list_format)
+    path = declared.path(address.place, key)
+    content = _content(path, address.place)
+    declared.context.report.list_files.add(path)
+    findings = Findings(address.place, "line" if address.kind == "csv" else "row")
+    if rows := read_list(content, address, list_format, findings):
+        rows = validate(rows, findings)
+    is_released_address = address.kind == "csv" and address.options.keys() <= _CSV_OPTIONS
+    may_be_literal = declared.edition == 1 and is_released_address and list_format.released_synonyms is not None
+    is_fatal = any(finding.is_fatal for finding in findings.grouped())
+    if may_be_literal and not is_fatal and (literal := read_literally(content, address, list_format)):
+        literal_findings = Findings(address.place)
+        literal = validate(literal, literal_findings)
+        if not literal_findings.has_errors:
+            report(declared, key, [*literal_findings.grouped(), *_version_warnings(literal, rows, findings)])
+            return literal
+    report(declared, key, findings.grouped())
+    return None if findings.has_errors else rows
+
+
+def report(declared: Declared, key: str, findings: Iterable[Finding]) -> None:
+    """Report findings at the value of a key."""
+    for finding in findings:
+        add = declared.warn if finding.is_warning else declared.refuse
+        add((key,), finding.message, finding.hint)
+
+
+def _version_warnings(literal: Rows, rows: Rows, findings: Findings) -> Iterator[Finding]:
+    """The warnings for a list that keeps its literal reading. `rows` and `findings` are those of version 2."""
+    changed = [line for line in literal if literal[line] != rows.get(line)]
+    if changed and not findings.has_errors:
+        old, new = literal[changed[0]], rows.get(changed[0], {})
+        example = f"{_cells_not_in(old, new)} becomes {_cells_not_in(new, old)}"
+        hint = "to read the list that way now, add any mapping, such as `map=name:name`"
+        for line in changed:
+            findings.warn(f"`version: 2` reads the list differently: {example}", hint, line)
+    for finding in findings.grouped():
+        if finding.is_warning:
+            yield finding
+        else:
+            hint = f"{finding.hint}\nthe list is read as in 0.4.0; with `version: 2`, this is an error"
+            yield Finding(finding.message, hint.strip(), is_warning=True)
+
+
+def _cells_not_in(row: Row, other: Row) -> str:
+    cells = [f"`{name}: {str(cell)[:80]}`" for name, cell in row.items() if cell not in (None, other.get(name))]
+    return ", ".join(cells) or "nothing"
+
+
+def _file_address(text: str, list_format: ListFormat) -> Address:
+    kind, _, rest = text.partition(":")
+    if kind not in _OPTIONS:
+        raise Refused(f"write `{'xlsx' if '.xlsx' in text.lower() else 'csv'}:{text[:80]}` for a file")
+    try:
+        path, options = split_path(rest, {*_OPTIONS[kind], *list_format.options}, "this list")
+    except ValueError as error:
+        raise Refused(str(error)) from None
+    if not path.strip("/"):
+        raise Refused(f"the address has no file; use the form {kind}:list.{kind}")
+    for name in ("map", "skip", "types"):  # each hint adds one, so they may be repeated
+        parts = [part for part in rest.partition("?")[2].split("&") if part.startswith(f"{name}=")]
+        if parts:
+            options[name] = ",".join(unquote(part.partition("=")[2]) for part in parts)
+    choices = {name: choice(name, *values) for name, values in list_format.options.items() if values}
+    checks = {**LOOKUPS["csv"].options, **choices}
+    for name, value in options.items():
+        if name in checks and (problem := checks[name](value)):
+            raise Refused(problem.message, hint=problem.hint)
+    return Address(kind, file_path(path), "", options)
+
+
+def _content(path: str, name: str) -> bytes:
+    if "${" in path:
+        hint = "use a path relative to this file"
+        raise Refused(f"cannot use {name}: its path is known only when the stage starts", hint=hint)
+    try:
+        content = read_regular_file(path, FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise Refused(f"cannot use {name}: {(error.strerror or 'unknown error').lower()}") from None
+    if len(content) > FILE_BYTES_MAX:
+        raise Refused(f"cannot use {name}: it is larger than {FILE_BYTES_MAX >> 20} MiB")
+    return content

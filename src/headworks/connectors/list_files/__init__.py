@@ -1,0 +1,12 @@
+"""Reads `hosts` and `tags` as vendors and engineers write them, for every protocol. Pure.
+
+A spelling with one meaning is accepted. Where a wrong guess would give a plausible value, the user must choose.
+
+reading.py     the steps from a file to rows; start here
+sheets.py      finds the header in a CSV file or a workbook
+titles.py      decides which column holds which setting
+scaling.py     turns factors, divisors and ranges into `scale` and `offset`
+names.py       turns labels into field names
+findings.py    collects and groups errors and warnings
+literal.py     the stricter reading whose results `version: 1` preserves
+"""

@@ -1,0 +1,257 @@
+"""Lists with vendors' titles and notations, in CSV and XLSX."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from headworks.config.reading.diagnostics import ConfigError
+from headworks.connectors.device_lists import unpack
+from headworks.connectors.list_files.findings import GROUPS_MAX, Findings
+from headworks.connectors.list_files.reading import read_list
+from headworks.connectors.modbus.lists import TAGS
+from headworks.connectors.polling import lists as generic
+from headworks.model.stages import Address
+from support.config import loaded_from
+from support.workbooks import sheet_xml, workbook
+
+REGISTERS = 'from: "modbus://plc?order=ABCD", tags'
+HOSTS = 'from: "modbus://*", fields: {level: coil 0}, hosts'
+NATIVE = "name,table,address,type,"
+PLAIN = "Name,Register,Type"
+KEPWARE = "Tag Name,Address,Data Type,Respect Data Type,Scaling,Raw Low,Raw High,Scaled Low,Scaled High,Negate Value\n"
+
+
+def load(directory: Path, content: str | bytes, options: str = "", stage: str = REGISTERS, version: int = 2) -> Any:
+    """The rows, and the text of the warnings."""
+    kind = "csv" if isinstance(content, str) else "xlsx"
+    (directory / "list").write_bytes(content.encode() if isinstance(content, str) else content)
+    text = f'version: {version}\nplatform: p\nstages:\n  s: {{{stage}: "{kind}:list?{options}", to: out}}\n'
+    loaded = loaded_from(directory, text)
+    spec = loaded.spec.units["main/s"].stage
+    return unpack(spec.tags or spec.devices), "\n".join(f"{item.message}; {item.hint}" for item in loaded.warnings)
+
+
+def registers(*arguments: Any, **options: Any) -> str:
+    return "; ".join(row["register"] for row in load(*arguments, **options)[0])
+
+
+def errors(*arguments: Any, **options: Any) -> str:
+    with pytest.raises(ConfigError) as raised:
+        load(*arguments, **options)
+    return "\n".join(f"{error.message}; {error.hint}" for error in raised.value.errors)
+
+
+CLEAR = [
+    (f"{PLAIN},FC\na,400002.0,U16,3.0", "holding 1 uint16"),
+    (f"{PLAIN}\na,40001,U16\nb,30011,Float\nc,00002,Bool", "holding 0 uint16; input 10 float32; coil 1"),
+    (f"{PLAIN}\na,465536,Word\nb,010001,\nc,100001,U8", "holding 65535 uint16; coil 10000; discrete 0"),
+    (f"{PLAIN}\na,4x0010,DINT\nb,0x0010,Bit", "holding 9 int32; coil 9"),
+    (f"{PLAIN}\na,400001.0,Bool\nb,400001.15,", "holding 0 bit0; holding 0 bit15"),
+    (f"{PLAIN}\na,400001-400004,ASCII\nb,400005,int32sw", "holding 0 string4; holding 4 int32 CDAB"),
+    (f"{PLAIN}\na,400001,String[3]\nb,400004,Bool", "holding 0 string3; holding 3 uint16"),
+    (f"{PLAIN},FC\na,0064H,S16,03/06\nb,0x10,INT16U,0x04\nc,0x11,U16,6", "holding 100 int16; input 0x10 uint16"),
+    (
+        f"{PLAIN},Size\na,400001,U16,2\nb,400002,INT,4\nc,400004,STR,6",
+        "holding 0 uint16; holding 1 int32; holding 3 string3",
+    ),
+    (
+        f"{PLAIN},Units,Scaling\na,400001,U16,0.1 V,N/A\nb,400002,U16,1/min,1/4",
+        "holding 0 uint16 * 0.1; holding 1 uint16 * 0.25",
+    ),
+    (f"{PLAIN},Slave ID\na,400001,U16,3\na,400001,U16,4", "holding 0 uint16 unit=3; holding 0 uint16 unit=4"),
+    ("Name,Address (hex),Type,Format\na,0010,Input register,Real", "input 0x0010 float32"),
+    (f"Meter 7\n\n{PLAIN}\nEnergy\n# note\nReserved,400001,\n{PLAIN}\na,400002,U16\na,400002,U16", "holding 1 uint16"),
+    (
+        KEPWARE + "a,40101,Word,1,Linear,4000,20000,0,100,0\nb,30002.3,Boolean,1,,,,,,",
+        "holding 100 uint16 * 0.00625 -25; input 1 bit3",
+    ),
+    (KEPWARE + "a,40101,Short,1,Linear,0,10,1,2,1", "holding 100 int16 * -0.1 -1"),
+]
+AMBIGUOUS = [  # the list, a part of the error, the options that resolve it, and the result
+    (f"{PLAIN},FC\na,100,U16,3", "from 0 or from 1", "base=1", "holding 99 uint16"),
+    (f"{PLAIN},FC\na,33000,U16,4", "or Modicon numbers", "base=0", "input 33000 uint16"),
+    (f"{PLAIN}\na,400001,U16\nb,1,Bool", "mixes Modicon", "base=modicon", "holding 0 uint16; coil 0"),
+    (
+        f"{PLAIN},FC\na,0000,,1\nb,0010,,1",
+        "hexadecimal or decimal",
+        "map=register:hex_address",
+        "coil 0x0000; coil 0x0010",
+    ),
+    (f"{PLAIN}\na,0,U16", "no `table`", "table=input", "input 0 uint16"),
+    (f"{PLAIN},Table\na,0,U16,3", "Modicon prefixes", "map=table:function", "holding 0 uint16"),
+    (f"{PLAIN}\na,400001.1,Bool", "bits could count", "first_bit=1", "holding 0 bit0"),
+    (f"{PLAIN}\na,400001,INT", "`int` is ambiguous", "types=INT:int16*0.5", "holding 0 int16 * 0.5"),
+    (f"{PLAIN}\na,400001,STRING20", "is ambiguous", "types=string20:string10", "holding 0 string10"),
+    (f"{PLAIN},Gain\na,400001,U16,10", "map=gain:divisor", "map=Gain:divisor", "holding 0 uint16 * 0.1"),
+    (f"{PLAIN},Scale\na,400001,U16,-2", "powers of ten", "map=scale:exponent", "holding 0 uint16 * 0.01"),
+    (f"{PLAIN},Decimals\na,400001,U16,1", "only format", "map=decimals:decimals", "holding 0 uint16 * 0.1"),
+    (f'{PLAIN},Multiplier\na,400001,U16,"1,500"', "thousands", "decimal=,", "holding 0 uint16 * 1.5"),
+    (
+        f"{PLAIN},Offset,Ratio\na,400101,U16,100,5",
+        "hold addresses",
+        "map=offset:other&map=ratio:scale",
+        "holding 100 uint16 * 5",
+    ),
+    (f"{PLAIN},Endian\na,400001,U32,little", "definite byte order", "map=endian:other", "holding 0 uint32"),
+    (f"{PLAIN},Address\na,400001,U16,7", "could both", "map=address:unit_id", "holding 0 uint16 unit=7"),
+    (f"{PLAIN}\na,400001,U32\na,400002,U32", "overlaps", "skip=3", "holding 0 uint32"),
+]
+
+
+@pytest.mark.parametrize(("content", "expected"), CLEAR)
+def test_unambiguous_notations_need_no_options(tmp_path: Path, content: str, expected: str) -> None:
+    assert registers(tmp_path, content) == expected
+    assert registers(tmp_path, workbook(Map=sheet_xml(content))) == expected
+
+
+@pytest.mark.parametrize(("content", "message", "options", "expected"), AMBIGUOUS)
+def test_ambiguous_lists_need_an_option(
+    tmp_path: Path, content: str, message: str, options: str, expected: str
+) -> None:
+    assert message in errors(tmp_path, content, version=1)
+    assert registers(tmp_path, content, options) == expected
+
+
+@pytest.mark.parametrize(
+    ("content", "options", "message"),
+    [
+        (f"{PLAIN},FC\na,400001,U16,4", "", "does not match"),
+        (f"{PLAIN},Hex\na,400001,U16,0005", "", "hexadecimal address differ"),
+        (f"{PLAIN},Words\na,400001,U16,2", "", "does not match the size"),
+        (f"{PLAIN}\na,400001.1,\nb,400001.1,", "first_bit=0", "listed twice"),
+        (f"{PLAIN}\nInput registers\na,0,U16", "table=holding", "another table"),
+        (f"{PLAIN},Scale\na,400001,U16,0,1", "", "header's 4 cells"),
+        (KEPWARE + "a,40001,Word,1,Square Root,0,1,0,2,0", "", "not a valid number"),
+        (PLAIN, "map=name:nome", "not a valid mapping"),
+        (PLAIN, "base=2", "must be one of"),
+    ],
+)
+def test_contradictions_are_rejected(tmp_path: Path, content: str, options: str, message: str) -> None:
+    assert message in errors(tmp_path, content, options)
+
+
+def test_one_cell_settles_the_decimal_separator(tmp_path: Path) -> None:
+    content = "Name;Register;Type;Multiplier;Offset\na;400001;U16;1,125;-0,5"
+    assert registers(tmp_path, content) == "holding 0 uint16 * 1.125 -0.5"
+    assert "* 1.125" in registers(tmp_path, workbook(A=with_scale("<c><v>1.125</v></c>")), "decimal=,")
+
+
+def test_labels_become_field_names(tmp_path: Path) -> None:
+    labels = ["Voltage L1-N", "kWh", "Kühler", "Time", "3rd", "Flow +", "Flow -", "电压"]
+    rows, _ = load(tmp_path, PLAIN + "".join(f"\n{label},{n},U16" for n, label in enumerate(labels)), "table=input")
+    assert (
+        " ".join(row["name"] for row in rows) == "voltage_l1_n kWh kuehler value_time value_3rd flow_5 flow_6 value_7"
+    )
+
+
+def test_other_protocols_share_the_titles(tmp_path: Path) -> None:
+    rows, _ = load(tmp_path, "Tag Name,Address,Hall\nTank level,ns=2;s=L,7", stage='from: "opc.tcp://plc", tags')
+    assert rows == [{"name": "tank_level", "node": "ns=2;s=L", "hall": 7}]
+    content = b"Signal,Addr,Divisor,Units\nTank level,DB1.4,10,m"
+    (row,) = read_list(content, Address("csv", "list", "", {}), generic.TAGS, Findings("list")).values()
+    assert generic.TAGS.translate(row) == {"name": "tank_level", "address": "DB1.4 * 0.1", "unit": "m"}
+
+
+@pytest.mark.parametrize(
+    ("content", "kept", "message"),
+    [
+        (NATIVE + "offset\nv,input,0x64,int16,100", "input 0x64 int16 +100", "could hold addresses"),
+        (NATIVE + "scale\nv,input,1,int16,-1", "input 1 int16 * -1", "powers of ten"),
+        (NATIVE + "scale\nv,input,1,int16,0", "input 1 int16 * 0", "a scale of 0"),
+        (NATIVE + "gain\nv,input,1,int16,10", "input 1 int16", "map=gain:divisor"),
+    ],
+)
+def test_version_1_keeps_released_results_with_a_warning(tmp_path: Path, content: str, kept: str, message: str) -> None:
+    (row,), warnings = load(tmp_path, content, version=1)
+    assert row == {"name": "v", "register": kept, "unit": None}
+    assert message in warnings
+    assert message in errors(tmp_path, content)
+
+
+def test_version_1_warns_only_of_a_different_reading(tmp_path: Path) -> None:
+    content = NATIVE + "scale\nv,input,1,int16,10"
+    assert load(tmp_path, content, version=1) == (load(tmp_path, content)[0], "")
+    _, warnings = load(tmp_path, content.replace("scale", "multiplier"), version=1)
+    assert "`register: input 1 int16` becomes `register: input 1 int16 * 10`" in warnings
+
+
+@pytest.mark.parametrize(("title", "setting"), [("modbus_id", "unit_id"), ("tcp_port", "port")])
+def test_host_columns_that_resemble_settings_need_a_mapping(tmp_path: Path, title: str, setting: str) -> None:
+    content = f"name,host,{title}\nm1,gateway,7"
+    mapping = f"map={title}:{setting}"
+    assert mapping in errors(tmp_path, content, stage=HOSTS)
+    rows, warnings = load(tmp_path, content, stage=HOSTS, version=1)
+    assert mapping in warnings
+    assert load(tmp_path, content, f"map={title}:other", HOSTS) == (rows, "")
+    assert load(tmp_path, content, mapping, HOSTS, 1) == ([{"name": "m1", "host": "gateway", setting: "7"}], "")
+
+
+@pytest.mark.parametrize("value", ["#N/A", "#REF!", "#DIV/0!", "#NAME?", "#NV", "Err:502"])
+def test_error_values_are_rejected_in_version_1(tmp_path: Path, value: str) -> None:
+    assert f"error {value} (line 2" in errors(tmp_path, f"{NATIVE}scale\nv,input,1,int16,{value}", version=1)
+
+
+def test_all_errors_are_reported_grouped_and_bounded(tmp_path: Path) -> None:
+    text = errors(tmp_path, f"{PLAIN},Scale\na,400001,X,\nb,400002,X,\nc,?,U16,\nd,400004,U16,#N/A\ne,499999,U16,")
+    for part in ("`x` (lines 2-3 ", "address (line 4 ", "#N/A (line 5 ", "65535 (line 6 "):
+        assert part in text
+    text = errors(tmp_path, PLAIN + "".join(f"\nv{n},{400001 + n},t{n % 30}" for n in range(900)))
+    assert len(text.splitlines()) == GROUPS_MAX + 1
+    assert "10 more problems" in text
+
+
+def with_scale(cell: str, merged: str = "") -> str:
+    return sheet_xml(f"{PLAIN},Multiplier\na,<c><v>400001</v></c>,U16,{cell}\nb,400002,U16", merged)
+
+
+def test_workbooks_have_formulas_merged_cells_and_sheets(tmp_path: Path) -> None:
+    first = with_scale("<c><f>1/10</f><v>0.10000000000000001</v></c>", "D2:D3")
+    assert registers(tmp_path, workbook(Cover=sheet_xml("Meter"), A=first)).count("* 0.1") == 2
+    both = workbook(A=first, B=with_scale('<c t="s"><v>0</v></c>'))
+    assert "sheet=A" in errors(tmp_path, both)
+    assert registers(tmp_path, both, "sheet=B") == "holding 0 uint16 * 100; holding 1 uint16"
+
+
+@pytest.mark.parametrize(
+    ("xml", "message"),
+    [
+        (with_scale('<c t="e"><v>#REF!</v></c>'), "#REF! (row 2"),
+        (with_scale("<c><f>1/10</f><v/></c>"), "#CALC!"),
+        (with_scale('<c s="1"><v>46032</v></c>'), "not a valid number"),
+        (with_scale("1", "A1:A9999999"), "more than 2,000,000 cells"),
+        ('<!DOCTYPE a [<!ENTITY b "c">]>' + with_scale("1"), "not a valid XLSX"),
+    ],
+    ids=["error", "uncalculated", "date", "huge", "entity"],
+)
+def test_invalid_workbooks_are_rejected(tmp_path: Path, xml: str, message: str) -> None:
+    assert message in errors(tmp_path, workbook(A=xml))
+
+
+def test_mutated_files_yield_rows_or_errors() -> None:
+    rng = random.Random(1)
+    samples = [case[0] for case in (*CLEAR, *AMBIGUOUS)]
+    pieces = [b"", b"e999", b"9" * 30, b"0x", "²".encode(), *(bytes([byte]) for byte in b'\0\xff\n",.-/0 #<')]
+
+    def mutated(content: bytes) -> bytes:
+        for _ in range(rng.randint(1, 3)):
+            start = rng.randrange(len(content))
+            piece = rng.choice(pieces)
+            content = content[:start] + piece + content[start + rng.choice((0, 3, len(piece))) :]
+        return content
+
+    for _ in range(300):
+        sample = rng.choice(samples)
+        xml = mutated(with_scale('<c r="D2" s="1"><v>5</v></c>', "D2:D3").encode()).decode("latin-1")
+        files = [
+            ("csv", mutated(sample.encode())),
+            ("xlsx", workbook(A=xml)),
+            ("xlsx", mutated(workbook(A=sheet_xml(sample)))),
+        ]
+        for kind, content in files:
+            findings = Findings("list")
+            rows = read_list(content, Address(kind, "list", "", {}), TAGS, findings)
+            assert list(map(TAGS.translate, rows.values())) or findings.has_errors, content
