@@ -1,9 +1,15 @@
-"""Connectors: the declarations of the sources and targets of stages.
+"""Connectors: the sources and targets of stages, with one package for each protocol or kind of storage.
 
-    declaration.py    what a connector declares: scheme, options, validation, extra and constructor
-    table.py          the list of all connectors, and address parsing
-    topics.py, table_sources.py, table_targets.py, parquet.py
+    NAME/declaration.py   its `SOURCES`, `TARGETS` and `EXTRAS`: all that the rest of the product uses
+    NAME/runtime/         the code that runs in a stage; only this may import `headworks.stage` or a driver
+    NAME/example.yaml     a runnable configuration
 
-Declarations import no drivers, so a configuration can be validated without them. To add a connector, declare it in a
-module here, list it in `table.py`, and implement `Source` or `Target` of `stage/interface.py`.
+    declaration.py        the types of a declaration; start here
+    table.py              discovers the declarations, and parses addresses
+    versions.py           the release that a stage's schemes and options require
+    lookups.py            the addresses of lookup tables
+
+The other modules, and the packages without a `declaration.py`, are shared by several connectors. A declaration refers
+to its runtime by name, so a configuration is validated without any driver. To add a connector, follow
+docs/contributors/making-changes.md.
 """

@@ -41,7 +41,7 @@ _CSV_OPTIONS = {
 }
 _MODULE = "headworks.stage.transforms.lookup_sources"
 LOOKUPS = {
-    "topic": Connector(TOPIC, f"{_MODULE}:TopicLookup", _OPTIONS),
+    TOPIC.name: Connector(TOPIC, f"{_MODULE}:TopicLookup", _OPTIONS),
     "csv": Connector(Scheme("csv", "a CSV file", _parse_csv), f"{_MODULE}:CsvLookup", _OPTIONS | _CSV_OPTIONS),
     **{scheme.name: Connector(scheme, scheme.lookup, _OPTIONS) for scheme in SCHEMES.values() if scheme.lookup},
 }

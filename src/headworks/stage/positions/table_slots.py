@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from headworks.connectors.table import SCHEMES, plain_table
-from headworks.model.stages import Address, stage_of_group
+from headworks.model.stages import Address, stage_of_group, target_of_group
 from headworks.stage.databases.database import Database
 from headworks.stage.databases.table_positions import POSITIONS, create_positions
 from headworks.stage.interface import Position
@@ -47,11 +47,12 @@ class TableSlots:
 
     def _names_table(self, key: str) -> bool:
         """Whether an unclaimed key ends with this table, and not with its namesake in another schema."""
-        is_sqlite, ending = ".to.sqlite." in key, f".{Address('', '', self._table, {}).label}"
-        if not self._table.isascii() or not (key.lower() if is_sqlite else key).endswith(ending):
+        scheme = SCHEMES.get(target_of_group(key).partition(".")[0], SCHEMES[self._target.kind])
+        ending = f".{Address('', '', self._table, {}).label}"
+        if not self._table.isascii() or not scheme.plain_name(key).endswith(ending):
             return False  # keys do not distinguish characters outside ASCII
         schema = key.removesuffix(ending).rpartition(".")[2]
-        if is_sqlite or "." in self._table or schema in ("", "public"):
+        if scheme.is_local or "." in self._table or schema in ("", "public"):  # a file has no schemas
             return True
         return not self._database.columns(f"{schema}.{self._table}")
 
