@@ -82,7 +82,7 @@ def classes_of_one_name(all_sources: Sources) -> Iterator[str]:
 
 def unused(all_sources: Sources) -> Iterator[str]:
     """Modules imported only by tests count as unused."""
-    used = set[str]()
+    used = {path for path in all_sources if re.fullmatch(r"headworks/connectors/\w+/declaration\.py", path)}
     for path, text in all_sources.items():
         used |= {name.replace(".", "/") + ".py" for name in re.findall(r'"(headworks[\w.]+):\w+"', text)}  # connectors
         for _, imported in tidy.imported(text):

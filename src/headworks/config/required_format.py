@@ -62,7 +62,7 @@ def _new_uses(unit: UnitSpec) -> Iterator[UsedSetting]:
     if unit.stage is not None and _has_integer_division(unit.stage.rule.sql if unit.stage.rule else unit.stage.sql):
         yield UsedSetting("the operator //", "0.5.0")
     if unit.stage is not None:
-        from headworks.connectors.versions import used_features  # a platform without stages starts without connectors
+        from headworks.connectors.versions import used_features  # keeps the start of `hw` fast
 
         yield from used_features(unit.stage)
 

@@ -1,8 +1,8 @@
 """Connectors: the sources and targets of stages, with one package for each protocol or kind of storage.
 
-    NAME/declaration.py   its `SOURCES`, `TARGETS` and `EXTRAS`: all that the rest of the product uses
-    NAME/runtime/         the code that runs in a stage; only this may import `headworks.stage` or a driver
-    NAME/example.yaml     a runnable configuration
+    */declaration.py      its `SOURCES`, `TARGETS` and `EXTRAS`: all that the rest of the product uses
+    */runtime/            the code that runs in a stage; only this may import `headworks.stage` or a driver
+    */example.yaml        a runnable configuration
 
     declaration.py        the types of a declaration; start here
     table.py              discovers the declarations, and parses addresses

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from headworks.connectors.postgresql.runtime.capture_records import RecordEncoder, as_last
-from headworks.connectors.postgresql.runtime.captured_tables import CapturedTable, CapturedTables, Column
+from headworks.connectors.postgresql.runtime.captured_tables import CapturedColumn, CapturedTable, CapturedTables
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.model.field_types import INT64, TEXT, FieldType
@@ -296,7 +296,7 @@ def test_only_a_replica_gets_deletes_for_filtered_updates(columns: str, options:
 
 
 def test_fingerprints_keep_their_stored_form_and_fit_an_offset() -> None:
-    columns = (Column("id", INT64, 1, 20, "bigint", False, "700"),)
+    columns = (CapturedColumn("id", INT64, 1, 20, "bigint", False, "700"),)
     table = CapturedTable("t", 5, "public.t", 6, columns, ("id",), (), "701 9", ())
     stored = f"1:{digest('701 9', 'id', '1 20 id')}:{digest('700')}:6"  # by 0.3.0
     assert CapturedTables((table,), is_list=False).fingerprint() == stored

@@ -1,6 +1,6 @@
 """Topics of the platform, of all nodes (`shared:`) and of other Kafka clusters.
 
-The stage engine itself is built on topics, so the code is in `stage/kafka/topics.py` and `topic_target.py` beside it.
+The stage engine itself is built on topics, so the code is in `stage/kafka/`.
 """
 
 from __future__ import annotations

@@ -51,16 +51,15 @@ def _check_epoch(option: str) -> Problem | None:
     return None
 
 
-_RUNTIME = "headworks.connectors.postgresql.runtime"
 SCHEME = Scheme(
     "postgresql",
     "PostgreSQL",
     _parse,
     extra="postgresql",
     aliases=("postgres",),
-    slots=f"{_RUNTIME}.positions:postgresql_slots",
-    locate=f"{_RUNTIME}.positions:locate_postgresql",
-    lookup=f"{_RUNTIME}.lookup:create_lookup",
+    slots="headworks.connectors.postgresql.runtime.positions:postgresql_slots",
+    locate="headworks.connectors.postgresql.runtime.positions:locate_postgresql",
+    lookup="headworks.connectors.postgresql.runtime.lookup:create_lookup",
     form="postgresql://HOST/DATABASE?table=NAME",
     is_database=True,
     plain_name=lambda table: table.removeprefix("public."),
@@ -68,7 +67,7 @@ SCHEME = Scheme(
 )
 _CAPTURING = Connector(
     SCHEME,
-    f"{_RUNTIME}.capture_source:CaptureSource",
+    "headworks.connectors.postgresql.runtime.capture_source:CaptureSource",
     {**table_sources.OPTIONS, CAPTURE: choice(CAPTURE, "changes"), TABLES: _check_tables, "exclude": _check_tables},
     table_sources.validate,
     table_sources.SINGLE_INSTANCE,
@@ -76,7 +75,7 @@ _CAPTURING = Connector(
 )
 SOURCES = (
     _CAPTURING._replace(
-        constructor=f"{_RUNTIME}.reader:create_source",
+        constructor="headworks.connectors.postgresql.runtime.reader:create_source",
         guarantee=table_sources.GUARANTEE,
         variant=(CAPTURE, _CAPTURING),
     ),
@@ -84,10 +83,10 @@ SOURCES = (
 TARGETS = (
     Connector(
         SCHEME,
-        f"{_RUNTIME}.writer:create_target",
+        "headworks.connectors.postgresql.runtime.writer:create_target",
         {**table_targets.OPTIONS, "epoch": _check_epoch},
         table_targets.validate,
-        recompute=f"{_RUNTIME}.recompute:create_range",
+        recompute="headworks.connectors.postgresql.runtime.recompute:create_range",
         writing_options=("sslmode", "connect_timeout"),
     ),
 )

@@ -18,14 +18,13 @@ def _parse(text: str, declared: Collection[str]) -> Address:
     return Address("sqlite", file_path(path), table, options)
 
 
-_RUNTIME = "headworks.connectors.sqlite.runtime"
 SCHEME = Scheme(
     "sqlite",
     "SQLite",
     _parse,
-    slots=f"{_RUNTIME}.positions:sqlite_slots",
-    locate=f"{_RUNTIME}.positions:locate_sqlite",
-    lookup=f"{_RUNTIME}.lookup:create_lookup",
+    slots="headworks.connectors.sqlite.runtime.positions:sqlite_slots",
+    locate="headworks.connectors.sqlite.runtime.positions:locate_sqlite",
+    lookup="headworks.connectors.sqlite.runtime.lookup:create_lookup",
     form="sqlite:FILE?table=NAME",
     is_local=True,
     is_database=True,
@@ -34,7 +33,7 @@ SCHEME = Scheme(
 SOURCES = (
     Connector(
         SCHEME,
-        f"{_RUNTIME}.reader:create_source",
+        "headworks.connectors.sqlite.runtime.reader:create_source",
         table_sources.OPTIONS,
         table_sources.validate,
         table_sources.SINGLE_INSTANCE,
@@ -44,9 +43,9 @@ SOURCES = (
 TARGETS = (
     Connector(
         SCHEME,
-        f"{_RUNTIME}.writer:create_target",
+        "headworks.connectors.sqlite.runtime.writer:create_target",
         table_targets.OPTIONS,
         table_targets.validate,
-        recompute=f"{_RUNTIME}.recompute:create_range",
+        recompute="headworks.connectors.sqlite.runtime.recompute:create_range",
     ),
 )

@@ -1,6 +1,6 @@
 """A topic as the source of a stage, in the platform's own cluster or in another one.
 
-The target stores the position (`topic_target.py`, `databases/tables.py`, `archives/parquet.py`). Its note is the topic
+The target stores the position (`topic_target.py`, `databases/tables.py`, `archives/`). Its note is the topic
 id, because offsets restart when a topic is recreated.
 
 The stage's consumer group in the source cluster always has a copy of the position, for `hw topic lag`. If the stage did

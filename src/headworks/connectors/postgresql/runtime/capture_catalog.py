@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 from headworks.connectors.postgresql.declaration import table_names
 from headworks.connectors.postgresql.runtime.captured_tables import (
+    CapturedColumn,
     CapturedTable,
     CapturedTables,
-    Column,
     Partition,
     publication_name,
 )
@@ -239,7 +239,7 @@ class CaptureCatalog:
         if set(key) & set(omitted):
             raise self._error(f"a generated primary key requires PostgreSQL {GENERATED_VERSION}", table=table)
         columns = tuple(
-            Column(name, types[name] or TEXT, *rest) for name, _, *rest in attributes if name not in omitted
+            CapturedColumn(name, types[name] or TEXT, *rest) for name, _, *rest in attributes if name not in omitted
         )
         members = database.select(_PUBLICATION, (oid, publication_name(sql_name)))
         version = members[0][0] if is_full and len(members) == 1 and members[0][1] else ""
@@ -329,7 +329,7 @@ class CaptureCatalog:
             )
             raise self._error(f"the last {SPARE_SLOTS} replication slots are left for backups and standbys", hint)
 
-    def to_json(self, column: Column, values: Sequence[bytes | None]) -> list[tuple[str, bool]]:
+    def to_json(self, column: CapturedColumn, values: Sequence[bytes | None]) -> list[tuple[str, bool]]:
         """Convert arrays and composites. Each result also shows whether the value has several dimensions."""
         value = f"value::{column.sql_type}".replace("%", "%%")
         is_nested = f"array_ndims({value}) > 1" if column.type.is_array else "false"

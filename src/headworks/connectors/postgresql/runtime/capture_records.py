@@ -13,7 +13,7 @@ from typing import Any, get_args
 
 import msgspec
 
-from headworks.connectors.postgresql.runtime.captured_tables import Column
+from headworks.connectors.postgresql.runtime.captured_tables import CapturedColumn
 from headworks.connectors.postgresql.runtime.pgoutput import Values
 from headworks.model.field_types import FRACTIONAL, INTEGER_BITS, JSON, JSON_NULL, FieldType
 from headworks.records.captured_changes import (
@@ -33,7 +33,7 @@ from headworks.streams.log.record_batch import Record
 
 # The table, the operation, a row (None for a marker), the time, and the LSN and count of the position after it.
 Event = tuple["RecordEncoder", Operation, Values | None, int, int, int]
-ServerConversion = Callable[[Column, Sequence[bytes | None]], list[tuple[str, bool]]]
+ServerConversion = Callable[[CapturedColumn, Sequence[bytes | None]], list[tuple[str, bool]]]
 _JSON_OIDS = (114, 3802)
 _NUMBERS = {None: b"null", b"NaN": b'"NaN"', b"Infinity": b'"Infinity"', b"-Infinity": b'"-Infinity"'}
 _BOOLEANS = {None: b"null", b"t": b"true", b"f": b"false"}
@@ -45,7 +45,9 @@ _encoder = msgspec.json.Encoder()
 class RecordEncoder:
     """Encodes rows that have these columns. `table` is empty unless the records must name their table."""
 
-    def __init__(self, columns: Sequence[Column], key: Sequence[str], to_json: ServerConversion, table: str) -> None:
+    def __init__(
+        self, columns: Sequence[CapturedColumn], key: Sequence[str], to_json: ServerConversion, table: str
+    ) -> None:
         self._columns, self._key, self._to_json = columns, key, to_json
         self._types = {column.name: column.type for column in columns}
         self._key_indexes = [list(self._types).index(name) for name in key]
@@ -96,7 +98,9 @@ class RecordEncoder:
             return [field if _LOOKS_LIKE_JSON.match(text) else text for text, field in pairs]
         return [self._key_template % key for key in zip(*(fields[index] for index in self._key_indexes), strict=True)]
 
-    def _json(self, column: Column, texts: Sequence[Any], overrides: dict[int, dict[str, FieldType]]) -> list[bytes]:
+    def _json(
+        self, column: CapturedColumn, texts: Sequence[Any], overrides: dict[int, dict[str, FieldType]]
+    ) -> list[bytes]:
         """Convert one column, and add the rows in which it has another type to `overrides`."""
         if not column.type.is_array and column.type != JSON:
             return _scalars(column.type.kind, texts)

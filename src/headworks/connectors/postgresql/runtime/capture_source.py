@@ -21,7 +21,7 @@ from typing import NamedTuple
 from headworks.connectors.postgresql.declaration import table_names
 from headworks.connectors.postgresql.runtime.capture_catalog import SLOT_PREFIX, CaptureCatalog, SlotState
 from headworks.connectors.postgresql.runtime.capture_records import Event, RecordEncoder, as_last, records_of
-from headworks.connectors.postgresql.runtime.captured_tables import CapturedTable, CapturedTables, Column
+from headworks.connectors.postgresql.runtime.captured_tables import CapturedColumn, CapturedTable, CapturedTables
 from headworks.connectors.postgresql.runtime.pgoutput import (
     Begin,
     Change,
@@ -253,7 +253,7 @@ class CaptureSource:
 
     # --- the snapshot
 
-    def _encoder(self, table: CapturedTable, columns: Sequence[Column] = ()) -> RecordEncoder:
+    def _encoder(self, table: CapturedTable, columns: Sequence[CapturedColumn] = ()) -> RecordEncoder:
         name = table.name.partition(".")[2] if self._captured.is_list else ""
         return RecordEncoder(columns or table.columns, table.key, self._catalog.to_json, name)
 

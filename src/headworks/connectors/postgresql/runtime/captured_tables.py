@@ -18,7 +18,7 @@ _TABLE_MARK = struct.Struct(">HII")  # the last column, and checksums of the col
 _SET = "set"  # starts the fingerprint of a list of tables or of a partitioned table
 
 
-class Column(NamedTuple):
+class CapturedColumn(NamedTuple):
     """A captured column."""
 
     name: str
@@ -48,7 +48,7 @@ class CapturedTable(NamedTuple):
     oid: int
     sql_name: str
     file: int
-    columns: tuple[Column, ...]
+    columns: tuple[CapturedColumn, ...]
     key: tuple[str, ...]
     omitted: tuple[str, ...]  # generated columns that the server cannot publish
     publication_version: str  # empty unless all changes are published with complete rows
