@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from paho.mqtt.properties import VariableByteIntegers
 
 from headworks.connectors.mqtt.runtime.packets import Message, PacketStream, acknowledgements
-from headworks.connectors.opcua.runtime.changes import parse_response
+from headworks.connectors.opcua.runtime.changes import parse_published
 from headworks.connectors.opcua.runtime.session import decode
 
 BLOBS = st.binary(max_size=20) | st.sampled_from([120, 127, 128, 16_380, 16_384]).map(bytes)
@@ -91,26 +91,27 @@ def response_with(values: list[ua.DataValue]) -> bytes:
     response = ua.PublishResponse()
     response.Parameters.SubscriptionId, response.Parameters.AvailableSequenceNumbers = 5, [8, 9]
     changes = ua.DataChangeNotification([ua.MonitoredItemNotification(*item) for item in enumerate(values)])
+    expired = ua.StatusChangeNotification(ua.StatusCode(ua.StatusCodes.BadTimeout))
     response.Parameters.NotificationMessage.SequenceNumber = 9
-    response.Parameters.NotificationMessage.NotificationData = [changes, ua.StatusChangeNotification(), changes]
-    return struct_to_binary(response)
+    response.Parameters.NotificationMessage.NotificationData = [changes, expired, changes]
+    return struct_to_binary(response.Parameters)
 
 
 @given(st.lists(VALUES, max_size=8))
 def test_opcua_changes_equal_those_of_asyncua(values: list[ua.DataValue]) -> None:
     data = response_with(values)
-    expected = struct_from_binary(ua.PublishResponse, Buffer(data)).Parameters.NotificationMessage.NotificationData
-    response, changes = parse_response(Buffer(data))
-    assert repr(changes) == repr([(item.ClientHandle, decode(item.Value)) for item in expected[0].MonitoredItems] * 2)
-    message = response.Parameters.NotificationMessage
-    assert (response.Parameters.SubscriptionId, message.SequenceNumber) == (5, 9)
-    assert message.NotificationData[1] == expected[1]
+    expected = struct_from_binary(ua.PublishResult, Buffer(data)).NotificationMessage.NotificationData
+    subscription_id, message = parse_published(Buffer(data))
+    assert repr(message.changes) == repr(
+        [(item.ClientHandle, decode(item.Value)) for item in expected[0].MonitoredItems] * 2
+    )
+    assert (subscription_id, message.number, message.status) == (5, 9, "BadTimeout")
 
 
 @given(st.lists(VALUES, max_size=3), st.integers(0, 200))
 def test_a_truncated_opcua_response_is_never_read_in_part(values: list[ua.DataValue], length: int) -> None:
     with suppress(ua.UaError):
-        assert len(parse_response(Buffer(response_with(values)[:length]))[1]) == 2 * len(values)
+        assert len(parse_published(Buffer(response_with(values)[:length]))[1].changes) == 2 * len(values)
 
 
 def test_a_split_mqtt_message_is_returned_with_its_last_byte() -> None:

@@ -13,7 +13,7 @@ from functools import partial
 
 import pytest
 
-from support import accessibility, apache, conda, foreign_clients, javascript, zookeeper
+from support import accessibility, apache, conda, foreign_clients, javascript, node_opcua, zookeeper
 from support.debian_programs import unpacked
 from support.shipped_recipes import service_of
 
@@ -42,6 +42,7 @@ SOURCES = {
     "npm": [
         accessibility.axe_core,
         foreign_clients.fetch_kafkajs,
+        node_opcua.fetch,
         *(partial(javascript.tool, name) for name in javascript.TOOLS),
     ],
 }

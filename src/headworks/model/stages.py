@@ -161,7 +161,7 @@ class TargetState(msgspec.Struct, frozen=True):
     counts: RecordCounts | None = None  # None from a stage that has kept running through an update
     missed: dict[str, int] = {}  # the input that a live source has missed, by cause
     missed_warning: str = ""  # the recent part of it, if that is significant
-    advice: str = ""  # a doubtful result of the file's version, which is not a condition
+    advice: str = ""  # not a condition: a doubtful result of the file's version, or a server's harmless revision
 
 
 class Address(NamedTuple):

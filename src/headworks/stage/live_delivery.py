@@ -90,13 +90,18 @@ def _shape(value: bytes) -> int:
 
 
 class LiveSourceDelivery(Delivery):
-    """`running.py` reports `missed` and sends `feed`."""
+    """`running.py` reports `missed` and `advice`, and sends `feed`."""
 
     def __init__(self, name: str, ends: Ends, transform: Transform, route: Route) -> None:
         super().__init__(name, ends, transform)
-        source = cast(LiveSource, ends.source)
+        self._live_source = source = cast(LiveSource, ends.source)
         self.missed = source.missed
         self.feed = DeviceFeed(route.target.name, route.source.kind, source.units)
+
+    @property
+    def advice(self) -> str:
+        """See `LiveSource.advice`."""
+        return self._live_source.advice
 
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
         super()._write_output(records, positions)

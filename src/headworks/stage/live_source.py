@@ -67,6 +67,11 @@ class LiveSource:
         return str(self._queue.notices) if self._queue else ""
 
     @property
+    def advice(self) -> str:
+        """A note for the status that does not make the stage unhealthy."""
+        return ""
+
+    @property
     def is_holding(self) -> bool:
         return bool(self._held)
 

@@ -26,6 +26,7 @@ class Cause(Enum):
     DROPPED_BY_BROKER = "messages that the MQTT broker has dropped, judging by its packet ids"
     BURSTS = "bursts that may have overflowed the queue of the MQTT broker"
     OVERFLOWS = "overflows of a queue in the server"
+    LOST_NOTIFICATIONS = "notification messages that the server could not retransmit"
     DROPPED_RECORDS = "records dropped because the topic was unavailable or too slow"
     RESTART_GAP = "readings missed while the stage was not running, at least"
 

@@ -149,6 +149,7 @@ def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
     progress = delivery.progress
     warning, advice = split_advice(delivery.warning)
     if isinstance(delivery, LiveSourceDelivery):
+        advice = "; ".join(filter(None, (advice, delivery.advice)))
         missed = delivery.missed
         previous = msgspec.structs.replace(previous, missed=missed.totals, missed_warning=missed.warning[:DETAIL_MAX])
     return msgspec.structs.replace(

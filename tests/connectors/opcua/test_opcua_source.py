@@ -6,9 +6,7 @@ import json
 import re
 import subprocess
 import time
-from collections import defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -21,55 +19,19 @@ from headworks.connectors.device_lists import pack
 from headworks.connectors.opcua.runtime.source import preview
 from headworks.errors import Unavailable
 from headworks.model.alert_rules import RuleSpec
-from headworks.model.stages import StageSpec
 from headworks.records.sql.rows import headers_column
 from headworks.stage.interface import Position
 from headworks.stage.rules.alert_rule import AlertRule
 from headworks.stage.transforms.transform import Sql
-from headworks.streams.log.record_batch import Record
 from support.opcua import NAMESPACE, opcua_server
+from support.opcua_reader import RUNTIME, Read
 from support.ports import free_port
-from support.routes import source_at
 from support.waiting import wait_for
 
 
-class Reader:
-    """A source with its incidents, and the readings of each variable. `time` is a record's timestamp."""
-
-    def __init__(self, address: str, fields: dict[str, str], tags: str = "") -> None:
-        self.incidents = list[str]()
-        spec = StageSpec(address, ("out",), fields=tuple(fields.items()), tags=tags)
-        self.source = source_at(address, spec=spec, report=self.incidents.append, stage_name="plc")
-        self.readings: dict[str, list[dict[str, Any]]] = defaultdict(list)
-        self.records = list[Record]()
-
-    def expect(self, name: str, **fields: object) -> dict[str, Any]:
-        def is_latest() -> bool:
-            for record in self.source.receive(0.05):
-                self.records.append(record)
-                self.readings[record.key.decode()].append(json.loads(record.value) | {"time": record.timestamp_ms})
-            return fields.items() <= self.readings[name][-1].items()
-
-        wait_for(is_latest, f"{name} to have {fields}")
-        return self.readings[name][-1]
-
-
-Read = Callable[..., Reader]
-
-
-@pytest.fixture
-def read(monkeypatch: pytest.MonkeyPatch) -> Iterator[Read]:
-    monkeypatch.setattr("headworks.connectors.opcua.runtime.subscription.BACKOFF_S_MAX", 0.5)
-    with ExitStack() as cleanup:
-
-        def reader(port: int, options: str = "", login: str = "", tags: str = "", **fields: str) -> Reader:
-            created = Reader(
-                f"opc.tcp://{login}127.0.0.1:{port}?namespace={NAMESPACE}&every=50ms{options}", fields, tags
-            )
-            cleanup.enter_context(closing(created.source))
-            return created
-
-        yield reader
+@pytest.fixture(autouse=True)
+def short_interruptions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(f"{RUNTIME}.subscription.RESUME_S", 0.2)
 
 
 @pytest.fixture(scope="module")
@@ -163,7 +125,7 @@ def test_the_offset_of_the_server_is_reported_until_its_clock_is_set(
         reader.source.receive(0.05)
         return str(reader.source.warning)
 
-    monkeypatch.setattr("headworks.connectors.opcua.runtime.subscription.CHECK_S", 0.2)
+    monkeypatch.setattr(f"{RUNTIME}.subscription.CHECK_S", 0.2)
     with opcua_server(port := free_port(), lambda server: server.disable_clock()) as server:
         node = server.nodes.objects.add_variable("ns=2;s=Trip", "Trip", 0)
         set_clock(-9000)
@@ -198,7 +160,7 @@ def test_changes_wait_for_the_topic_and_losses_are_reported(
 def test_the_source_recovers_from_a_restart_and_from_late_and_replaced_nodes(
     read: Read, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("headworks.connectors.opcua.runtime.subscription.CHECK_S", 0.5)
+    monkeypatch.setattr(f"{RUNTIME}.subscription.CHECK_S", 0.5)
     reader = read(port := free_port(), level="s=Level", strokes="s=Strokes")
     with opcua_server(port) as server:
         server.nodes.objects.add_variable("ns=2;s=Level", "Level", 1.5)
@@ -220,8 +182,8 @@ def test_the_source_recovers_from_a_restart_and_from_late_and_replaced_nodes(
 
 
 def test_a_subtree_follows_the_server(plc: tuple[int, Any], read: Read, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headworks.connectors.opcua.runtime.subscription.CHECK_S", 0.2)
-    monkeypatch.setattr("headworks.connectors.opcua.runtime.subscription.BROWSE_S", 0.1)
+    monkeypatch.setattr(f"{RUNTIME}.subscription.CHECK_S", 0.2)
+    monkeypatch.setattr(f"{RUNTIME}.subscription.BROWSE_S", 0.1)
     pump = plc[1].add_folder("ns=2;s=Line", "Line").add_object(2, "Pump 1")
     speed = pump.add_variable("ns=2;s=Line.Speed", "Speed", 900)
     speed.add_property("ns=2;s=Line.Range", "Range", 3000)
@@ -294,6 +256,6 @@ def test_the_source_authenticates_with_certificates_and_passwords(
             with pytest.raises(Unavailable, match=message) as raised:
                 preview(read(port, options, user, level="s=Level").source, 1)
             assert "reader" not in str(raised.value)
-        monkeypatch.setattr("headworks.connectors.opcua.runtime.session.TIMEOUT_S", 2)
+        monkeypatch.setattr(f"{RUNTIME}.session.TIMEOUT_S", 2)
         with pytest.raises(Unavailable, match="another `server_certificate`"):
             preview(read(port, f"{client}client.pem", login, level="s=Level").source, 1)

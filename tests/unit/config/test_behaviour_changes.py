@@ -111,6 +111,7 @@ CASES = [
     ("headworks.unit", "services: {subject: {command: [/usr/bin/python3.9, a.py]}}", service()),
     ("reinstall the plugin", stage("from: raw, to: out, plugin: scale"), COPY),
     ("frozen", rule("when: a > 1"), rule("silent_for: 1m")),
+    ("server's limits", stage("from: 'opc.tcp://plc?subtree=i=85', to: out"), stage(MQTT)),
     ("off by over a minute", stage(f"{MQTT}, fields: {{time: time}}"), stage(MQTT)),
     ("off by over a minute", stage(f"{MQTT}, format: influx"), stage(f"{MQTT}, format: json")),
     ("hw topic redrive", stage("from: raw, to: 'parquet:archive/'"), stage(TABLE)),

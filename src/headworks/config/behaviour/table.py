@@ -239,6 +239,11 @@ CHANGES = {  # by the release that made them
             units(affected.reads_device_times),
         ),
         BehaviourChange(
+            "OPC UA",
+            "variables that the server's limits used to hide arrive, and a limit that loses data raises a warning.",
+            units(lambda unit: has_end(unit, "from", lambda source: "subtree" in source.options)),
+        ),
+        BehaviourChange(
             "redrives",
             "archives, queries and charts omit the copies that `hw topic redrive` appends for another reader.",
             units(affected.archives_topic),

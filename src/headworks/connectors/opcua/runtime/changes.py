@@ -7,13 +7,11 @@ booleans are therefore read here. Every other value, and the rest of the respons
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
 from functools import lru_cache
 from math import isfinite
-from typing import Any
+from typing import NamedTuple
 
 from asyncua import ua
-from asyncua.client.client import Client
 from asyncua.common.utils import Buffer
 from asyncua.ua.object_ids import ObjectIds
 from asyncua.ua.ua_binary import extensionobject_from_binary, nodeid_from_binary, struct_from_binary
@@ -31,46 +29,44 @@ _VALUE, _STATUS, _SOURCE_TIME, _SERVER_TIME, _SOURCE_PICOSECONDS, _SERVER_PICOSE
 _YEAR_1602 = 365 * 86400 * 10**7  # in ticks; an earlier time means "none"
 
 
-def divert_changes(client: Client, on_changes: Callable[[list[Change]], None], on_error: Callable[[], None]) -> None:
-    """Pass the changes of the client's subscription to `on_changes`, a response at a time."""
-    session: Any = client.uaclient.session
+class Message(NamedTuple):
+    """A notification message. `status` is that of its subscription."""
 
-    async def publish(acknowledgements: list[ua.SubscriptionAcknowledgement]) -> ua.PublishResponse:
-        request = ua.PublishRequest()
-        request.Parameters.SubscriptionAcknowledgements = acknowledgements
-        data = await session._send_request(request, timeout=0)
-        try:
-            response, changes = parse_response(data)
-            on_changes(changes)
-        except Exception as error:  # asyncua would skip the response silently
-            on_error()
-            raise UaStructParsingError from error
-        return response
-
-    session.publish = publish
+    number: int
+    changes: list[Change]
+    is_keep_alive: bool
+    status: str
 
 
-def parse_response(data: Buffer) -> tuple[ua.PublishResponse, list[Change]]:
-    """The response with empty data change notifications, and their contents."""
-    response, changes = ua.PublishResponse(), list[Change]()
-    nodeid_from_binary(data)
-    response.ResponseHeader = struct_from_binary(ua.ResponseHeader, data)
-    response.Parameters.SubscriptionId, available = struct.unpack("<Ii", data.read(8))
-    data.skip(4 * max(0, available))
-    message: Any = response.Parameters.NotificationMessage
-    response.Parameters.MoreNotifications, message.SequenceNumber, count = struct.unpack("<?I8xi", data.read(17))
+def parse_published(data: Buffer) -> tuple[int, Message]:
+    """The subscription id and the message in the body of a Publish response."""
+    subscription_id, available = struct.unpack("<Ii", data.read(8))
+    data.skip(4 * max(0, available) + 1)  # AvailableSequenceNumbers and MoreNotifications
+    return subscription_id, parse_message(data)
+
+
+def parse_message(data: Buffer) -> Message:
+    """A message, which is also the body of a Republish response."""
+    try:
+        return _message(data)
+    except Exception as error:  # asyncua's decoders raise many types
+        raise UaStructParsingError("the server sent a malformed notification") from error
+
+
+def _message(data: Buffer) -> Message:
+    number, count = struct.unpack("<I8xi", data.read(16))
+    changes, status = list[Change](), "Good"
     for _ in range(count):
         body = data.copy()
         is_data_change = nodeid_from_binary(body) == _DATA_CHANGE and body.read(1) == b"\x01"
         if is_data_change and (size_bytes := int.from_bytes(body.read(4), "little", signed=True)) > 0:
             changes += _changes(bytes(body.read(size_bytes)))
             data = body
-            notification = ua.DataChangeNotification()
         elif isinstance(notification := extensionobject_from_binary(data), ua.DataChangeNotification):
             changes += [(item.ClientHandle, decode(item.Value)) for item in notification.MonitoredItems or ()]
-            notification = ua.DataChangeNotification()
-        message.NotificationData.append(notification)
-    return response, changes
+        elif isinstance(notification, ua.StatusChangeNotification):
+            status = notification.Status.name
+    return Message(number, changes, count <= 0, status)
 
 
 def _changes(body: bytes) -> list[Change]:

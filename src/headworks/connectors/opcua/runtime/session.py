@@ -1,42 +1,50 @@
-"""Read-only access to an OPC UA server through asyncua: connecting, decoding and browsing."""
+"""A read-only session with an OPC UA server: connecting, resuming, reading and decoding.
+
+asyncua provides the secure channel and the encoding. Its supervisor is not started, because `subscription.py` decides
+whether to resume a session or to replace it.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import math
-from collections import deque
-from collections.abc import AsyncIterator, Sequence
+import time
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 import msgspec
 from asyncua import ua
 from asyncua.client.client import Client
 from asyncua.common.node import Node
+from asyncua.common.utils import Buffer
 from asyncua.crypto import security_policies
 from asyncua.crypto.uacrypto import CertProperties, load_certificate
 from asyncua.ua.object_ids import ObjectIds
+from asyncua.ua.ua_binary import nodeid_from_binary, struct_from_binary
 from asyncua.ua.uaerrors import UaError, UaStatusCodeError
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
 from headworks.connectors.float32 import float32_text
 from headworks.connectors.opcua.declaration import NODE_ID, POLICIES
+from headworks.connectors.opcua.runtime.limits import Limits, lowered, status_of
+from headworks.connectors.opcua.runtime.revisions import revised_s
 from headworks.errors import Unavailable
 from headworks.foundation.control_characters import one_line, strip_controls
 from headworks.model.field_types import FLOAT64, fits
 from headworks.model.stages import Address
 
 TIMEOUT_S = 10
-SESSION_MS = 30_000  # controllers allow few sessions, so abandoned ones must expire soon
+SESSION_S = 30  # controllers allow few sessions, so abandoned ones must expire soon
 MESSAGE_BYTES_MAX = 16 << 20
-REQUEST_NODES_MAX = 100  # small servers reject larger requests
-BROWSED_NODES_MAX, CELL_CHARS_MAX = 1000, 60
-BROWSE_REQUESTS_MAX = 4  # in flight
+CELL_CHARS_MAX = 60
+FAILURES = (OSError, ValueError, InvalidSignature, UaError)  # of a session
+_CHANNEL_FAILURES = ("BadSecureChannel", "BadTcp", "BadConnectionClosed", "BadCommunicationError")
 _NO_TIME_YEAR = 1601
 OVERFLOW_BITS = 0x480  # of a status code: the server has dropped earlier changes
 
@@ -88,26 +96,180 @@ def decode(data: ua.DataValue) -> Reading:
     return Reading(value, name, source_time, code & OVERFLOW_BITS == OVERFLOW_BITS)
 
 
+class OpcUaSession:
+    """Its methods raise `FAILURES`."""
+
+    def __init__(self, address: Address) -> None:
+        logging.getLogger("asyncua").setLevel(logging.CRITICAL)
+        url = f"{address.place}{'' if urlsplit(address.place).port else ':4840'}{address.resource}"
+        self.address = address
+        self.limits = Limits()
+        self.was_resumed = False
+        self.client = Client(url, timeout=TIMEOUT_S)
+        self.client.name = self.client.description = "Headworks"
+        self.client.session_timeout = SESSION_S * 1000
+        self.client.max_messagesize = MESSAGE_BYTES_MAX
+
+    @property
+    def timeout_s(self) -> float:
+        """How long the server keeps the session without a request."""
+        return revised_s(self.client.session_timeout, SESSION_S)
+
+    async def open(self) -> None:
+        """Create the session, and read the server's capabilities."""
+        if "certificate" in self.address.options:
+            await _secure(self.client, self.address)
+        await self._open_channel()
+        await self.client.create_session()
+        await self._activate()
+        with suppress(UaStatusCodeError):  # rejected requests reveal the limits too
+            await self._read_capabilities()
+
+    async def resume(self) -> None:
+        """Move the session, with its subscriptions, to a new connection."""
+        self.drop_connection()
+        await self._open_channel()
+        await self._activate()
+        self.was_resumed = True
+
+    def drop_connection(self) -> None:
+        """A graceful close could wait for a dead network, and then mark the next connection as lost."""
+        if (protocol := self.client.uaclient.protocol) and protocol.transport:
+            protocol.on_connection_lost = None
+            protocol.transport.abort()
+        self.client.disconnect_socket()
+
+    async def close(self) -> None:
+        """Delete the session and its subscriptions, if the server is reachable."""
+        try:
+            await self.client.disconnect()
+        finally:
+            self.drop_connection()
+
+    async def keep_alive(self) -> None:
+        """Probe the server and renew the secure channel, until either fails."""
+        renewed_at = time.monotonic()
+        while True:
+            lifetime_s = revised_s(self.client.secure_channel_timeout, math.inf)
+            await asyncio.sleep(min(TIMEOUT_S, self.timeout_s / 3, lifetime_s / 8))
+            if time.monotonic() - renewed_at >= lifetime_s * 3 / 4:
+                renewed_at = time.monotonic()
+                await self.client.open_secure_channel(renew=True)
+            await self.read([self.client.nodes.server_state])
+
+    async def send(self, request: object, timeout_s: float | None = None) -> Buffer:
+        """The undecoded body of a successful response. A timeout of 0 waits forever."""
+        services: Any = self.client.uaclient.session
+        data: Buffer = await services._send_request(request, timeout_s)
+        nodeid_from_binary(data)
+        struct_from_binary(ua.ResponseHeader, data).ServiceResult.check()
+        return data
+
+    async def nodes_of(self, node_ids: Sequence[str]) -> list[Node | None]:
+        """None for an unknown namespace. Namespace indexes can change with every restart of the server."""
+        namespaces, nodes = await self.client.get_namespace_array(), list[Node | None]()
+        for text in node_ids:
+            if not (match := NODE_ID.fullmatch(text)):  # a browsed one
+                nodes.append(None)
+                continue
+            uri = match["uri"] or self.address.options.get("namespace") or namespaces[0]
+            index = match["index"] or (str(namespaces.index(uri)) if uri in namespaces else "")
+            if not index:
+                nodes.append(None)
+            elif match["identifier"].startswith("s="):  # asyncua would split it at semicolons
+                nodes.append(self.client.get_node(ua.NodeId(ua.String(match["identifier"][2:]), ua.Int16(int(index)))))
+            else:
+                nodes.append(self.client.get_node(f"ns={index};{match['identifier']}"))
+        return nodes
+
+    async def read(self, nodes: Sequence[Node | None]) -> list[Reading]:
+        """The current values."""
+        known = [node for node in nodes if node]
+        results = await self.limits.read.send(known, self.client.read_attributes)
+        readings = {
+            node: Reading(None, result.name) if isinstance(result, ua.StatusCode) else decode(result)
+            for node, result in zip(known, results, strict=True)
+        }
+        return [readings[node] if node else Reading(None, "BadNodeIdUnknown") for node in nodes]
+
+    async def server_time(self) -> datetime | None:
+        """None if the server does not report it."""
+        with suppress(UaStatusCodeError):
+            value = await self.client.get_node(f"i={ObjectIds.Server_ServerStatus_CurrentTime}").read_value()
+            if isinstance(value, datetime) and value.year > _NO_TIME_YEAR:
+                return value
+        return None
+
+    async def _open_channel(self) -> None:
+        """A tunnel can accept a connection and close it at once. asyncua would still wait for a response to Hello."""
+        await self.client.connect_socket()
+        if (protocol := self.client.uaclient.protocol) is None or protocol.is_closed:
+            raise ConnectionError("the connection was closed")
+        await self.client.send_hello()
+        await self.client.open_secure_channel()
+
+    async def _activate(self) -> None:
+        url = urlsplit(self.address.place)
+        await self.client.activate_session(
+            url.username and unquote(url.username), url.password and unquote(url.password)
+        )
+
+    async def _read_capabilities(self) -> None:
+        numbers = (
+            ObjectIds.Server_ServerCapabilities_OperationLimits_MaxNodesPerRead,
+            ObjectIds.Server_ServerCapabilities_OperationLimits_MaxMonitoredItemsPerCall,
+            ObjectIds.Server_ServerCapabilities_MaxBrowseContinuationPoints,
+            ObjectIds.Server_ServerCapabilities_MaxMonitoredItemsPerSubscription,
+        )
+        nodes = [self.client.get_node(f"i={number}") for number in numbers]
+        per_read, per_call, continuation_points, per_subscription = await self.read(nodes)
+        limits = self.limits
+        limits.read.size = lowered(limits.read.size, per_read.value)
+        limits.monitor.size = lowered(limits.monitor.size, per_call.value)
+        limits.browse_requests = lowered(limits.browse_requests, continuation_points.value)
+        limits.subscription_items = lowered(limits.subscription_items, per_subscription.value)
+
+
 @asynccontextmanager
-async def connected(address: Address) -> AsyncIterator[Client]:
+async def connected(address: Address) -> AsyncIterator[OpcUaSession]:
     """A session. All its failures are raised as Unavailable."""
-    logging.getLogger("asyncua").setLevel(logging.CRITICAL)
-    url = f"{address.place}{'' if urlsplit(address.place).port else ':4840'}{address.resource}"
-    client = Client(url, timeout=TIMEOUT_S, watchdog_intervall=TIMEOUT_S)
-    client.name = client.description = "Headworks"
-    client.session_timeout, client.max_messagesize = SESSION_MS, MESSAGE_BYTES_MAX
+    session = OpcUaSession(address)
     try:
-        if "certificate" in address.options:
-            await _secure(client, address)
-        async with client:
-            yield client
-    except (OSError, ValueError, InvalidSignature, UaError) as error:
-        cause = _cell(getattr(error, "strerror", None) or str(error) or type(error).__name__, 200)
-        if isinstance(error, TimeoutError):
-            cause = f"no response within {TIMEOUT_S} s"
-            cause += "; a server also ignores requests for another `server_certificate`" * ("key" in address.options)
-        hint = "check the address, the login and the security options, and that the server trusts `certificate`"
-        raise Unavailable(f"cannot read {address.shown}: {cause}", hint=hint) from error
+        await session.open()
+        yield session
+    except FAILURES as error:
+        raise unavailable(address, error) from error
+    finally:
+        await session.close()
+
+
+def unavailable(address: Address, error: Exception) -> Unavailable:
+    """Explain one of the `FAILURES`."""
+    cause = printable(getattr(error, "strerror", None) or str(error) or type(error).__name__, 200)
+    if isinstance(error, TimeoutError):
+        cause = f"no response within {TIMEOUT_S} s"
+        cause += "; a server also ignores requests for another `server_certificate`" * ("key" in address.options)
+    hint = "check the address, the login and the security options, and that the server trusts `certificate`"
+    return Unavailable(f"cannot read {address.shown}: {cause}", hint=hint)
+
+
+def is_interruption(error: Exception) -> bool:
+    """Whether only the connection has failed, so that the server may still have the session."""
+    if isinstance(error, UaStatusCodeError):
+        return status_of(error).name.startswith(_CHANNEL_FAILURES)
+    return isinstance(error, OSError)
+
+
+def concerns_session(error: UaStatusCodeError) -> bool:
+    """Whether any other request would fail too."""
+    return is_interruption(error) or status_of(error).name.startswith(("BadSession", "BadShutdown", "BadServerHalted"))
+
+
+async def cancel_all(tasks: Collection[asyncio.Task[Any]]) -> None:
+    """Cancel concurrent requests, and wait until they have ended."""
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def _secure(client: Client, address: Address) -> None:
@@ -130,87 +292,6 @@ async def _secure(client: Client, address: Address) -> None:
         raise Unavailable(f"cannot use the certificate for {address.shown}: {cause}") from error
 
 
-async def nodes_of(client: Client, address: Address, node_ids: Sequence[str]) -> list[Node | None]:
-    """None for an unknown namespace. Namespace indexes can change with every restart of the server."""
-    namespaces, nodes = await client.get_namespace_array(), list[Node | None]()
-    for text in node_ids:
-        if not (match := NODE_ID.fullmatch(text)):  # a browsed one
-            nodes.append(None)
-            continue
-        uri = match["uri"] or address.options.get("namespace") or namespaces[0]
-        index = match["index"] or (str(namespaces.index(uri)) if uri in namespaces else "")
-        if not index:
-            nodes.append(None)
-        elif match["identifier"].startswith("s="):  # asyncua would split it at semicolons
-            nodes.append(client.get_node(ua.NodeId(ua.String(match["identifier"][2:]), ua.Int16(int(index)))))
-        else:
-            nodes.append(client.get_node(f"ns={index};{match['identifier']}"))
-    return nodes
-
-
-async def read(client: Client, nodes: Sequence[Node | None]) -> list[Reading]:
-    """The current values."""
-    known, values = [node for node in nodes if node], list[ua.DataValue]()
-    for start in range(0, len(known), REQUEST_NODES_MAX):
-        values += await client.read_attributes(known[start : start + REQUEST_NODES_MAX])
-    readings = dict(zip(known, map(decode, values), strict=True))
-    return [readings[node] if node else Reading(None, "BadNodeIdUnknown") for node in nodes]
-
-
-async def server_time(client: Client) -> datetime | None:
-    """None if the server does not tell."""
-    with suppress(UaStatusCodeError):
-        value = await client.get_node(ua.NodeId(ua.Int32(ObjectIds.Server_ServerStatus_CurrentTime))).read_value()
-        if isinstance(value, datetime) and value.year > _NO_TIME_YEAR:
-            return value
-    return None
-
-
-async def walk(
-    client: Client, address: Address, option: str, nodes_max: int, *, with_properties: bool
-) -> tuple[dict[Node, tuple[str, ...]], bool]:
-    """The paths of the nearest variables below the node in an option, and whether those are all.
-
-    The standard namespace is skipped.
-    """
-    (root,) = await nodes_of(client, address, [address.options.get(option, "ns=0;i=85")])
-    if root is None:
-        raise ConnectionError(f"the server does not have the namespace of `{option}`")
-    paths: dict[Node, tuple[str, ...]] = {root: ()}
-    queue, variables = deque([root]), []
-    has_property = ua.NodeId(ua.Int32(ObjectIds.HasProperty))
-    while queue and len(paths) < nodes_max:
-        parents = [queue.popleft() for _ in range(min(len(queue), BROWSE_REQUESTS_MAX))]
-        responses = await asyncio.gather(*(parent.get_children_descriptions() for parent in parents))
-        for parent, children in zip(parents, responses, strict=True):
-            for child in children:
-                node = client.get_node(child.NodeId)
-                is_wanted = child.NodeId.NamespaceIndex and (with_properties or child.ReferenceTypeId != has_property)
-                if is_wanted and node not in paths and len(paths) < nodes_max:
-                    paths[node] = (*paths[parent], child.BrowseName.Name or "")
-                    queue.append(node)
-                    if child.NodeClass == ua.NodeClass.Variable:
-                        variables.append(node)
-    return {node: paths[node] for node in variables}, not queue
-
-
-def node_id_text(node: Node, namespaces: Sequence[str]) -> str:
-    """The id with the URI of its namespace, if possible."""
-    index = node.nodeid.NamespaceIndex
-    node_id = ua.NodeId(node.nodeid.Identifier, ua.Int16(0), node.nodeid.NodeIdType).to_string()
-    has_uri = index < len(namespaces) and ";" not in namespaces[index]
-    return f"nsu={namespaces[index]};{node_id}" if has_uri else f"ns={index};{node_id}"
-
-
-async def browse(client: Client, address: Address) -> tuple[list[list[str]], bool]:
-    """A table of the nearest variables, and whether it is complete."""
-    paths, is_complete = await walk(client, address, "browse", BROWSED_NODES_MAX, with_properties=True)
-    namespaces, rows = await client.get_namespace_array(), []
-    for node, reading in zip(paths, await read(client, list(paths)), strict=True):
-        path, node_id = "/".join(("", *paths[node])), node_id_text(node, namespaces)
-        rows.append([_cell(path, 200), _cell(node_id, 5000), _cell(reading.value), reading.status])
-    return [["PATH", "NODE ID", "VALUE", "STATUS"], *sorted(rows)], is_complete
-
-
-def _cell(value: Any, chars_max: int = CELL_CHARS_MAX) -> str:
+def printable(value: Any, chars_max: int = CELL_CHARS_MAX) -> str:
+    """A value from the server as one short line."""
     return strip_controls(one_line("" if value is None else str(value)))[:chars_max]

@@ -11,10 +11,14 @@ from datetime import datetime
 from typing import Any
 
 import msgspec
+from asyncua.ua.uaerrors import UaStatusCodeError
 
 from headworks.connectors.device_lists import column_types
+from headworks.connectors.opcua.runtime.browsing import unlisted_warning, variable_table
+from headworks.connectors.opcua.runtime.limits import status_of
+from headworks.connectors.opcua.runtime.monitored_items import MonitoredItems
 from headworks.connectors.opcua.runtime.rows import SampledRow, sampled_rows
-from headworks.connectors.opcua.runtime.session import BROWSED_NODES_MAX, browse, connected, nodes_of, read
+from headworks.connectors.opcua.runtime.session import OpcUaSession, connected
 from headworks.connectors.opcua.runtime.subscription import OpcUaSubscription, Update
 from headworks.connectors.opcua.runtime.variables import Variable, declared_variables, subtree_variables
 from headworks.foundation.durations import duration
@@ -46,10 +50,15 @@ class OpcUaSource(BackgroundSource):
         self._sample_s = duration(route.source.options.get("sample", "0s"))
         variables = declared_variables(route.spec)
         self._subscription = OpcUaSubscription(
-            self.address, variables, self._on_updates, None if self._sample_s else self._on_server_time
+            self.address,
+            variables,
+            self.missed,
+            on_updates=self._on_updates,
+            on_time=None if self._sample_s else self._on_server_time,
         )
         self._server_clock, self._server_offset_ms = ClockOffsets(0.0), 0
-        self._source_clocks = ClockOffsets(self._subscription.delay_s)  # a gateway passes on the times of its devices
+        self._delay_s = self._subscription.delay_s
+        self._source_clocks = ClockOffsets(self._delay_s)  # a gateway passes on the times of its devices
         self._headers = types_header(_TYPES | ARRIVAL_TYPES | column_types([item.columns for item in variables]))
         if self._sample_s:  # otherwise each record has its unit
             self.units = {item.name: unit for item in variables if (unit := item.columns.get("unit"))} | self.units
@@ -79,9 +88,12 @@ class OpcUaSource(BackgroundSource):
             self.emit([record for row in rows if (record := row.record(now_ms))])
             await asyncio.sleep(schedule.due_at - time.monotonic())
 
-    def _on_updates(self, updates: list[Update]) -> None:
-        now_ms = time.time_ns() // 1_000_000
+    def _on_updates(self, updates: list[Update], age_s: float) -> None:
+        now_ms = time.time_ns() // 1_000_000 - int(age_s * 1000)
         if not self._sample_s:
+            if self._delay_s != self._subscription.delay_s:
+                self._delay_s = self._subscription.delay_s
+                self._source_clocks = ClockOffsets(self._delay_s)
             self._count_missed(updates)
             self.emit([self._record(update, now_ms) for update in updates])
         at = now_ms / 1000
@@ -134,9 +146,13 @@ class OpcUaSource(BackgroundSource):
             self._clock_problems.pop(variable.name, None)
         fields |= variable.columns
         headers = self._headers
-        if (order_ms := variable.order.advance(time_ms, arrival_ms, self._subscription.delay_s)) != time_ms:
+        if (order_ms := variable.order.advance(time_ms, arrival_ms, self._delay_s)) != time_ms:
             headers += ((ORDER_HEADER, b"%d" % order_ms),)
         return Record(variable.name.encode(), msgspec.json.encode(fields), headers, time_ms)
+
+    @property
+    def advice(self) -> str:
+        return self._subscription.revisions.advice
 
     def current_warning(self) -> str:
         subscription, warnings = self._subscription, []
@@ -151,6 +167,7 @@ class OpcUaSource(BackgroundSource):
         ]
         if bad:
             warnings.append(f"bad readings from {self.address.shown}: {first_few(bad)}")
+        warnings += filter(None, (unlisted_warning(subscription.unlisted), subscription.revisions.warning))
         if clock_problems := self._clock_problems.copy():
             name, reason = min(clock_problems.items())
             warnings.append(
@@ -163,21 +180,35 @@ class OpcUaSource(BackgroundSource):
     async def read_once(self) -> Preview:
         """The current values. Without variables, or with the option `browse`, also a table of the server's."""
         address, variables = self.address, declared_variables(self._spec)
-        async with connected(address) as client:
+        rows, warnings = list[list[str]](), list[str]()
+        async with connected(address) as session:
+            if "browse" in address.options or not (variables or "subtree" in address.options):
+                rows, warnings = await variable_table(session)
             if "subtree" in address.options:
-                variables = await subtree_variables(client, address)
-            readings = await read(client, await nodes_of(client, address, [item.node_id for item in variables]))
-            rows, is_complete = (
-                await browse(client, address) if "browse" in address.options or not variables else ([], True)
-            )
+                variables, unlisted = await subtree_variables(session)
+                warnings.append(unlisted_warning(unlisted))
+            readings = await session.read(await session.nodes_of([item.node_id for item in variables]))
+            warnings += await _try_subscribing(session, variables)
         now_ms, records = time.time_ns() // 1_000_000, []
         for variable, reading in zip(variables, readings, strict=True):
             variable.latest = reading
             records.append(self._record((variable, reading, False), now_ms))
         if self._sample_s:
             records = [record for row in sampled_rows(variables, self._prefix) if (record := row.record(now_ms))]
-        warning = f"only {BROWSED_NODES_MAX:,} nodes were browsed; start lower with the option `browse=NODE_ID`"
-        return Preview(records, rows, "" if is_complete else warning)
+        return Preview(records, rows, "; ".join(filter(None, warnings)))
+
+
+async def _try_subscribing(session: OpcUaSession, variables: list[Variable]) -> list[str]:
+    """The server's rejections and revisions, which only a real subscription reveals."""
+    items = MonitoredItems(session)
+    try:
+        rejected = [f"{variable.name} ({status})" for variable, status in await items.add(variables)]
+    except UaStatusCodeError as error:
+        rejected = [f"any variable ({status_of(error).name})"]
+    warnings = [f"cannot subscribe to {first_few(rejected)}"] if rejected else []
+    if any("(BadTooMany" in entry for entry in rejected):
+        warnings.append("a running stage also counts against the server's limits")
+    return [*warnings, *items.revisions()]
 
 
 def preview(source: OpcUaSource, _count: int) -> Preview:

@@ -2,6 +2,9 @@
 
 asyncua's `auto_reconnect` is not enough: if a node appears late after a restart of the server, or is replaced by a
 program download, the client is connected but never receives its changes. So every variable is also checked.
+
+After a short interruption, the session is resumed and the server delivers the changes that it has queued. Whenever that
+fails, a bad reading marks the gap, and a new session starts with the current values.
 """
 
 from __future__ import annotations
@@ -9,194 +12,209 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from datetime import datetime
-from itertools import count
 
-from asyncua import ua
-from asyncua.client.client import Client
-from asyncua.common.node import Node
-from asyncua.common.subscription import Subscription
-from asyncua.ua.attribute_ids import AttributeIds
-from asyncua.ua.uaerrors import UaStatusCodeError
-
-from headworks.connectors.opcua.runtime.changes import Change, divert_changes
+from headworks.connectors.opcua.runtime.browsing import BrowsePath, is_below
+from headworks.connectors.opcua.runtime.changes import Change
+from headworks.connectors.opcua.runtime.monitored_items import MonitoredItems
+from headworks.connectors.opcua.runtime.publishing import MessagesLost, PublishLoop
+from headworks.connectors.opcua.runtime.revisions import Revisions, requested_timing
 from headworks.connectors.opcua.runtime.session import (
-    REQUEST_NODES_MAX,
+    FAILURES,
+    OpcUaSession,
     Reading,
+    cancel_all,
     connected,
-    nodes_of,
-    read,
-    server_time,
+    is_interruption,
+    unavailable,
 )
 from headworks.connectors.opcua.runtime.variables import Variable, subtree_variables
 from headworks.errors import Unavailable
-from headworks.foundation.durations import backoff_s, duration
+from headworks.foundation.durations import backoff_s
 from headworks.model.stages import Address
+from headworks.stage.missed_input import Cause, MissedInput
 
 CHECK_S = 5.0
 STALE_CHECKS_MAX = 2
 BACKOFF_S, BACKOFF_S_MAX = 1.0, 30.0
 CHECKED_MAX = 1000  # silent variables that one check reads
 BROWSE_S = 600.0  # between searches for new variables in a subtree
-QUEUE_SIZE = 1000  # the default of 1 drops all but the last change of each publishing interval
+RESUME_S = 10.0  # for so long, an interruption is not recorded
+RESUME_RETRY_S = 0.5
 Update = tuple[Variable, Reading, bool]  # and whether that is a change rather than a state
 
 
 class OpcUaSubscription:
-    """Calls `on_updates` with batches of readings, and `on_time` with the server's time at each check.
+    """Calls `on_updates` with batches of readings and their age, and `on_time` with the server's time at each check.
 
-    `variables` is replaced when a subtree changes.
+    Other threads may read the public attributes, which are replaced rather than modified.
     """
+
+    _session: OpcUaSession
+    _items: MonitoredItems
+    _publishing: PublishLoop
 
     def __init__(
         self,
         address: Address,
         variables: list[Variable],
-        on_updates: Callable[[list[Update]], None],
-        on_time: Callable[[datetime], None] | None = None,
+        missed: MissedInput,
+        *,
+        on_updates: Callable[[list[Update], float], None],
+        on_time: Callable[[datetime], None] | None,
     ) -> None:
-        self._address, self._on_updates, self._on_time = address, on_updates, on_time
-        self._every_s = duration(address.options.get("every", "1s"))
-        if "sample" in address.options and "every" not in address.options:
-            self._every_s = min(self._every_s, duration(address.options["sample"]))
+        self._address, self._missed = address, missed
+        self._on_updates, self._on_time = on_updates, on_time
         self.variables = variables
         self.problem, self._failures = "", 0  # of the connection
-        self._monitored: dict[int, tuple[Variable, Node]] = {}  # by client handle
-        self._client_handles = count(1)
+        self.revisions = Revisions()
+        self.unlisted: dict[BrowsePath, str] = {}
+        self.delay_s = requested_timing(address.options).delay_s  # of the slowest variable
+        self._check_s = max(CHECK_S, self.delay_s)
         self._check = 0
-
-    @property
-    def delay_s(self) -> float:
-        """The longest time in which a change is sampled and published."""
-        return 2 * self._every_s
+        self._browse_at = 0.0
+        self._interrupted_at: float | None = None  # until the next message, or until the gap is recorded
 
     async def run(self) -> None:
         """Subscribe, and reconnect until cancelled."""
         while True:
             try:
-                async with connected(self._address) as client:
-                    await self._watch(client)
+                async with connected(self._address) as session:
+                    await self._use(session)
             except Unavailable as error:
                 self.problem, self._failures = error.message, self._failures + 1
-            self._monitored.clear()
-            self._fail((variable, "BadNotConnected") for variable in self.variables)
+            age_s = 0.0 if self._interrupted_at is None else time.monotonic() - self._interrupted_at
+            self._interrupted_at = None
+            self._fail(((variable, "BadNotConnected") for variable in self.variables), age_s)
             await asyncio.sleep(backoff_s(self._failures, BACKOFF_S, BACKOFF_S_MAX))
 
-    def status_change_notification(self, _status: object) -> None:
-        """asyncua requires a handler. `_watch` notices a lost subscription."""
-
-    async def _watch(self, client: Client) -> None:
-        lost = asyncio.Event()
-
-        async def on_lost(_: Exception) -> None:
-            lost.set()
-
-        client.connection_lost_callback = on_lost
-        divert_changes(client, self._on_changes, lost.set)
-        subscription = await client.create_subscription(self._every_s * 1000, self)
-        subscription_id = subscription.subscription_id
-        browsed_at, browse_after_s = 0.0, 0.0
+    async def _use(self, session: OpcUaSession) -> None:
+        """Receive until the session is lost. An interruption ends with a message, not with a new connection."""
+        self._session = session
+        self._publishing = PublishLoop(session, self._on_changes)
+        self._items = MonitoredItems(session, self._publishing.add)
+        self._browse_at = 0.0
         while True:
-            if "subtree" in self._address.options and time.monotonic() >= browsed_at + browse_after_s:
-                await self._browse(client, subscription)
-                browsed_at = time.monotonic()
-                browse_after_s = BROWSE_S if browse_after_s else BROWSE_S / 20  # a server may still be starting
-            await self._subscribe(client, subscription)
-            self.problem, self._failures = "", 0
-            if self._on_time is not None and (now := await server_time(client)):
-                self._on_time(now)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(max(CHECK_S, 2 * self._every_s)):
-                    await lost.wait()
-            if lost.is_set() or subscription.subscription_id != subscription_id:  # asyncua has replaced it
-                raise ConnectionError("the connection or the subscription was lost")
-            await self._drop_stale(client, subscription)
+            try:
+                await self._receive()
+            except MessagesLost as error:
+                self._missed.add(Cause.LOST_NOTIFICATIONS, error.count)
+                raise
+            except FAILURES as error:
+                if not is_interruption(error):
+                    raise
+                self.problem = unavailable(self._address, error).message
+                if self._interrupted_at is None:
+                    self._interrupted_at = time.monotonic()
+                if not await self._resume(self._interrupted_at + min(RESUME_S, self._items.buffered_s)):
+                    raise
 
-    async def _browse(self, client: Client, subscription: Subscription) -> None:
-        """Follow the subtree. A variable that has left it ends with a bad reading."""
-        current = await subtree_variables(client, self._address)
-        former = {(variable.name, variable.node_id): variable for variable in self.variables}
-        self.variables = [former.pop((variable.name, variable.node_id), variable) for variable in current]
-        for client_handle, (variable, _) in list(self._monitored.items()):
-            if (variable.name, variable.node_id) in former:
-                await self._unsubscribe(subscription, client_handle, "BadNodeIdUnknown")
-
-    async def _subscribe(self, client: Client, subscription: Subscription) -> None:
-        """Add the variables that are not monitored."""
-        if not (missing := [variable for variable in self.variables if variable.handle is None]):
-            return
-        nodes = await nodes_of(client, self._address, [variable.node_id for variable in missing])
-        taken, added = {node for _, node in self._monitored.values()}, []
-        for variable, node in zip(missing, nodes, strict=True):
-            if node is None or node in taken:
-                self._fail([(variable, "BadNodeIdExists" if node else "BadNodeIdUnknown")])
+    async def _resume(self, deadline: float) -> bool:
+        """Whether the session is active again, and the messages of the old connection are delivered."""
+        while (remaining_s := deadline - time.monotonic()) > 0:
+            try:
+                async with asyncio.timeout(remaining_s):
+                    await asyncio.sleep(RESUME_RETRY_S)  # a server that is stopping may still accept connections
+                    await self._session.resume()
+                await self._publishing.recover()
+            except FAILURES as error:
+                if not is_interruption(error):
+                    return False
+                self._session.drop_connection()
             else:
-                taken.add(node)
-                added.append(next(self._client_handles))
-                self._monitored[added[-1]] = variable, node
-        for start in range(0, len(added), REQUEST_NODES_MAX):
-            chunk = added[start : start + REQUEST_NODES_MAX]
-            handles = await subscription.create_monitored_items(map(self._item_request, chunk))
-            for client_handle, handle in zip(chunk, handles, strict=True):
-                if isinstance(handle, ua.StatusCode):
-                    self._fail([(self._monitored.pop(client_handle)[0], handle.name)])
-                else:
-                    self._monitored[client_handle][0].handle = handle
+                return True
+        return False
 
-    def _item_request(self, client_handle: int) -> ua.MonitoredItemCreateRequest:
-        item = ua.ReadValueId(self._monitored[client_handle][1].nodeid, ua.UInt32(AttributeIds.Value))
-        parameters = ua.MonitoringParameters(
-            ClientHandle=ua.UInt32(client_handle),
-            SamplingInterval=ua.Double(self._every_s * 1000),
-            QueueSize=ua.UInt32(1 if "sample" in self._address.options else QUEUE_SIZE),
-        )
-        parameters.DiscardOldest = True
-        return ua.MonitoredItemCreateRequest(item, ua.MonitoringMode.Reporting, parameters)
+    async def _receive(self) -> None:
+        """Run the tasks of one connection, and raise the first failure."""
+        loops = self._publishing.run(), self._session.keep_alive(), self._watch()
+        tasks = [asyncio.create_task(loop) for loop in loops]
+        try:
+            await asyncio.gather(*tasks)
+        finally:
+            await cancel_all(tasks)
 
-    async def _drop_stale(self, client: Client, subscription: Subscription) -> None:
+    async def _watch(self) -> None:
+        while True:
+            if "subtree" in self._address.options and time.monotonic() >= self._browse_at:
+                await self._browse()
+            if missing := [variable for variable in self.variables if not variable.is_monitored]:
+                self._fail(await self._items.add(missing))
+            self._note_revisions()
+            self.problem, self._failures = "", 0
+            if self._on_time is not None and (now := await self._session.server_time()):
+                self._on_time(now)
+            self._publishing.check_keep_alives()
+            await asyncio.sleep(self._check_s)
+            await self._drop_stale()
+
+    def _note_revisions(self) -> None:
+        self.revisions = self._items.revisions()
+        self.delay_s = max((timing.delay_s for timing in self._items.names_by_timing), default=self.delay_s)
+
+    async def _browse(self) -> None:
+        """Follow the subtree. A variable that has left it ends with a bad reading, unless its folder is unlisted."""
+        current, self.unlisted = await subtree_variables(self._session)
+        former = {(variable.name, variable.node_id): variable for variable in self.variables}
+        variables = [former.pop((variable.name, variable.node_id), variable) for variable in current]
+        listed = {variable.node_id for variable in current}
+        for key, variable in list(former.items()):
+            if variable.node_id not in listed and is_below(variable.path, self.unlisted):
+                variables.append(former.pop(key))
+        self.variables = variables
+        for handle, item in list(self._items.by_handle.items()):
+            if (item.variable.name, item.variable.node_id) in former:
+                await self._unsubscribe(handle, "BadNodeIdUnknown")
+        is_first = not self._browse_at  # a server may still be starting
+        self._browse_at = time.monotonic() + (BROWSE_S / 20 if is_first else BROWSE_S)
+
+    async def _drop_stale(self) -> None:
         """Silence alone is normal, but not while direct reads return a different value. Suspects are read first."""
-        check = self._check
+        items, check = self._items.by_handle, self._check
         self._check += 1
         silent = sorted(
-            (-variable.stale_checks, variable.verified_in, client_handle)
-            for client_handle, (variable, _) in self._monitored.items()
-            if variable.verified_in < check
+            (-item.variable.stale_checks, item.variable.verified_in, handle)
+            for handle, item in items.items()
+            if item.variable.verified_in < check
         )
-        chosen = [client_handle for _, _, client_handle in silent[:CHECKED_MAX]]
-        readings = await read(client, [self._monitored[client_handle][1] for client_handle in chosen])
-        for client_handle, current in zip(chosen, readings, strict=True):
-            variable, _ = self._monitored[client_handle]
+        chosen = [handle for _, _, handle in silent[:CHECKED_MAX]]
+        readings = await self._session.read([items[handle].node for handle in chosen])
+        for handle, current in zip(chosen, readings, strict=True):
+            variable = items[handle].variable
             is_current = not variable.is_initial and variable.latest and current[:2] == variable.latest[:2]
             variable.stale_checks = 0 if is_current else variable.stale_checks + 1
             variable.verified_in = check
-            if variable.stale_checks > STALE_CHECKS_MAX:
-                await self._unsubscribe(subscription, client_handle, "BadNoCommunication")
+            checks_per_delay = max(1.0, items[handle].timing.delay_s / self._check_s)
+            if variable.stale_checks > STALE_CHECKS_MAX * checks_per_delay:
+                await self._unsubscribe(handle, "BadNoCommunication")
 
-    async def _unsubscribe(self, subscription: Subscription, client_handle: int, status: str) -> None:
-        variable, _ = self._monitored.pop(client_handle)
-        if variable.handle is not None:
-            with suppress(UaStatusCodeError):
-                await subscription.unsubscribe(variable.handle)
+    async def _unsubscribe(self, handle: int, status: str) -> None:
+        variable = self._items.by_handle[handle].variable
+        await self._items.remove(handle)
         self._fail([(variable, status)])
 
     def _on_changes(self, changes: list[Change]) -> None:
-        updates = []
-        for client_handle, reading in changes:
-            if monitored := self._monitored.get(client_handle):
-                variable = monitored[0]
+        """Some servers repeat the latest values when a session is resumed."""
+        may_repeat = self._session.was_resumed
+        self._interrupted_at = None
+        items, updates = self._items.by_handle, []
+        for handle, reading in changes:
+            if item := items.get(handle):
+                variable = item.variable
+                if may_repeat and not variable.is_initial and reading == variable.latest:
+                    continue
                 updates.append((variable, reading, not variable.is_initial))
                 variable.is_initial = False
                 variable.verified_in = self._check
         self._record(updates)
 
-    def _fail(self, statuses: Iterable[tuple[Variable, str]]) -> None:
+    def _fail(self, statuses: Iterable[tuple[Variable, str]], age_s: float = 0.0) -> None:
         updates = [(variable, Reading(None, status), False) for variable, status in statuses]
         for variable, _, _ in updates:
-            variable.handle, variable.is_initial = None, True
-        self._record(updates)
+            variable.is_monitored, variable.is_initial = False, True
+        self._record(updates, age_s)
 
-    def _record(self, updates: list[Update]) -> None:
+    def _record(self, updates: list[Update], age_s: float = 0.0) -> None:
         """A repeated bad status is dropped."""
         new = []
         for update in updates:
@@ -205,4 +223,4 @@ class OpcUaSubscription:
             if reading.quality != "bad" or previous is None or previous.status != reading.status:
                 new.append(update)
         if new:
-            self._on_updates(new)
+            self._on_updates(new, age_s)

@@ -7,13 +7,12 @@ import zlib
 from collections import Counter
 from dataclasses import dataclass, field
 
-from asyncua.client.client import Client
-
 from headworks.connectors.device_lists import NODE_COLUMNS, TAGS_MAX, Row, further, unpack
 from headworks.connectors.opcua.declaration import NAME_CHARS_MAX
 from headworks.connectors.opcua.lists import ROW_FIELDS_MAX
-from headworks.connectors.opcua.runtime.session import Reading, node_id_text, walk
-from headworks.model.stages import Address, StageSpec
+from headworks.connectors.opcua.runtime.browsing import BrowsePath, node_id_text, unlisted_warning, walk
+from headworks.connectors.opcua.runtime.session import OpcUaSession, Reading
+from headworks.model.stages import StageSpec
 from headworks.stage.devices.device_time import KeyOrder
 
 SUBTREE_NODES_MAX = 2 * TAGS_MAX
@@ -21,13 +20,14 @@ SUBTREE_NODES_MAX = 2 * TAGS_MAX
 
 @dataclass(slots=True)
 class Variable:
-    """`name` begins with `device`, if there is one. `handle` identifies its monitored item in the server."""
+    """`name` begins with `device`, if there is one."""
 
     name: str
     node_id: str
     device: str
     columns: Row
-    handle: int | None = None
+    path: BrowsePath = ()  # within the subtree
+    is_monitored: bool = False
     latest: Reading | None = None
     is_initial: bool = True  # the next notification is the current value, however old
     is_compared: bool = False  # with the end of the previous run
@@ -42,20 +42,23 @@ def declared_variables(spec: StageSpec) -> list[Variable]:
     return [Variable(row["name"], row["node"], row.get("device") or "", further(row, NODE_COLUMNS)) for row in rows]
 
 
-async def subtree_variables(client: Client, address: Address) -> list[Variable]:
-    """Those below the node `subtree`, named after their browse paths."""
-    paths, is_complete = await walk(client, address, "subtree", SUBTREE_NODES_MAX, with_properties=False)
-    if not is_complete or len(paths) > TAGS_MAX:
+async def subtree_variables(session: OpcUaSession) -> tuple[list[Variable], dict[BrowsePath, str]]:
+    """Those below the node `subtree`, named after their browse paths, and the nodes that cannot be listed."""
+    paths, unlisted, is_truncated = await walk(session, "subtree", SUBTREE_NODES_MAX, with_properties=False)
+    if is_truncated or len(paths) > TAGS_MAX:
         raise ValueError(f"`subtree` has more than {TAGS_MAX:,} variables or {SUBTREE_NODES_MAX:,} nodes")
     if not paths:
-        raise ValueError("`subtree` has no variables")
+        raise ValueError("; ".join(filter(None, ("`subtree` has no variables", unlisted_warning(unlisted)))))
     names = {node: ".".join(re.sub(r"[^\w-]", "_", step) or "_" for step in path) for node, path in paths.items()}
-    counts, namespaces, variables = Counter(names.values()), await client.get_namespace_array(), []
+    counts, namespaces, variables = Counter(names.values()), await session.client.get_namespace_array(), []
     for node, name in names.items():
         node_id, unique = node_id_text(node, namespaces), name
         if counts[name] > 1 or len(name) > NAME_CHARS_MAX:
             unique = f"{name[: NAME_CHARS_MAX - 9]}_{zlib.crc32(node_id.encode(errors='replace')):08x}"
-        variables.append(Variable(unique, node_id, unique.rpartition(".")[0], {}))
-    if "sample" in address.options and max(Counter(item.device for item in variables).values()) > ROW_FIELDS_MAX:
+        variables.append(Variable(unique, node_id, unique.rpartition(".")[0], {}, paths[node]))
+    if (
+        "sample" in session.address.options
+        and max(Counter(item.device for item in variables).values()) > ROW_FIELDS_MAX
+    ):
         raise ValueError(f"a node in `subtree` has more than {ROW_FIELDS_MAX} variables, too many for `sample`")
-    return variables
+    return variables, unlisted
