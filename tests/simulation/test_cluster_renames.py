@@ -20,6 +20,7 @@ from headworks.names import unit_of
 from support.releases import release, service, task
 from support.simulated_deployments import Builds, DeployingSystem
 from support.simulated_nodes import Behaviour, World, simulated_time
+from support.sizes import slow_except
 
 CHANGES = {
     "migration": {"migrate": "schema"},
@@ -66,7 +67,7 @@ async def deploy_and_roll_back(world: World, builds: Builds, changed: Release) -
 
 
 @pytest.mark.parametrize("rollback", ["manual", "automatic"])
-@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("change", slow_except(CHANGES, "all", "moved migration", "removed database"))
 def test_a_rollback_is_a_rolling_update(tmp_path: Path, change: str, rollback: str) -> None:
     behaviours = defaultdict(lambda: Behaviour(lambda _: 1e9, stops_in_s=1.0))
     behaviours.update(dict.fromkeys(("shop/migrate", "shop/schema"), Behaviour(lambda _: 0.5)))

@@ -15,12 +15,13 @@ from headworks.model.specs import Ready
 from support.releases import release, service
 from support.simulated_deployments import Builds, DeployingSystem
 from support.simulated_nodes import Behaviour, World, simulated_time
+from support.sizes import slow_except
 
 START_S = 3 * BACK_S
 
 
 @pytest.mark.parametrize("has_agent", [False, True])
-@pytest.mark.parametrize("node", ["n2", "n3"])
+@pytest.mark.parametrize("node", slow_except(["n2", "n3"], "n3"))
 @pytest.mark.parametrize("case", ["slow", "broken", "removed"])
 def test_the_result_matches_the_processes(tmp_path: Path, case: str, node: str, has_agent: bool) -> None:
     async def run() -> None:

@@ -22,7 +22,7 @@ from support.postgresql import postgresql
 from support.sizes import size
 from support.waiting import wait_for
 
-ROUNDS = size("NODE_ROUNDS", 14)
+ROUNDS = size("NODE_ROUNDS", 14, gate=7)
 TOGETHER = 7  # rounds in a row; then all units have to run again
 DISK = "size=256m,mode=700"
 

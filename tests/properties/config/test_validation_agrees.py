@@ -16,6 +16,7 @@ from headworks.model.limits import UNIT_BYTES_MAX
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import Now, State
 from headworks.system.requests import validate
+from support.sizes import size
 
 NOW = Now(1_777_896_000.0, 1000.0)
 
@@ -63,7 +64,7 @@ UNITS = st.fixed_dictionaries(
 NAMES = st.sampled_from(["a", "b", "c", "c" * 63, "c" * 64, "c" * 65])
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=size("VALIDATION_EXAMPLES", 400, gate=100), deadline=None)
 @given(st.dictionaries(NAMES, UNITS, max_size=3), st.dictionaries(NAMES, UNITS, max_size=3))
 def test_configurations_that_pass_the_reader_pass_admission(services: dict[str, Any], tasks: dict[str, Any]) -> None:
     taken({"vars": {"empty": "", "x": "y"}, "topics": {"t": {}}, "services": services, "tasks": tasks})

@@ -27,6 +27,7 @@ from headworks.streams.log.partition import Partition
 from headworks.streams.log.record_batch import Record
 from support.log_batches import NOW_MS, sent_by
 from support.log_model import Model
+from support.sizes import size
 
 KEYS = st.sampled_from([b"a", b"b", b"c", b"a long key that is remembered by its digest"])
 PAIRS = st.lists(st.tuples(KEYS, st.one_of(st.none(), st.binary(max_size=60))), min_size=1, max_size=4)
@@ -208,5 +209,6 @@ class Compacted(Machine):
 @pytest.mark.parametrize("machine", [Plain, Compacted])
 def test_a_partition_behaves_like_a_list(machine: type[Machine]) -> None:
     assert settings.default
-    examples = 40 if settings.default.derandomize else settings.default.max_examples
+    steady_examples = size("PARTITION_EXAMPLES", 40, gate=20)
+    examples = steady_examples if settings.default.derandomize else settings.default.max_examples
     run_state_machine_as_test(machine, settings=settings(max_examples=examples, stateful_step_count=40))

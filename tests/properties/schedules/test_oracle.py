@@ -16,6 +16,7 @@ import pytest
 from cronsim import CronSim, CronSimError
 
 from headworks.schedules import cron_expression, cron_times
+from support.sizes import size
 from support.time_mutants import MUTANTS, forget, mutant
 from support.time_oracle import DAY_S, EXPRESSIONS, HOUR_S, POLICIES, SECONDS, Engine, Walk, changes, differences, walk
 
@@ -55,7 +56,7 @@ def test_schedules_match_the_oracle_around_unusual_zone_transitions(zone, number
 
 def test_schedules_match_the_oracle_around_transitions_of_any_zone():
     chance, zones, seen = random.Random(7), sorted(available_timezones()), 0
-    while seen < 50:
+    while seen < size("ZONE_TRANSITIONS", 50, gate=10):
         zone, number = chance.choice(zones), chance.randrange(1970, 2038)
         for at in changes(zone, number):
             assert list(differences(ENGINE, zone, around(zone, at), chance.sample(EXPRESSIONS, 32))) == []

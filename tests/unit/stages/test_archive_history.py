@@ -39,6 +39,7 @@ from headworks.streams.log.record_batch import Record
 from support.broker_server import Wire, running
 from support.broker_talk import create
 from support.routes import route
+from support.sizes import slow_except
 
 NOW_MS, GROUP = round(time.time() * 1000), "main.s.to.x"
 
@@ -149,7 +150,7 @@ def test_history_has_every_record_despite_late_data_merging_and_changing_retenti
             assert history.read(period, kept_from_ms=ago(days)) == (expected, "")
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", slow_except(range(12), 0, 1, 2, 3))
 def test_history_has_every_record_despite_skipped_records_wrong_clocks_and_deleted_files(history, broker, seed):
     chance, times_ms, ends, topic = random.Random(seed), [], [0, 0], f"{history.topic}-wide"
     with Wire(broker.address) as wire:

@@ -10,6 +10,7 @@ from headworks.model.field_types import BOOLEAN, INT64, FieldTypes
 from headworks.records.sql.record_query import BATCH_RECORDS_MIN, RecordQuery
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Headers, Record
+from support.sizes import size
 
 PLAIN = (
     "select * from records where a > 1",
@@ -60,7 +61,7 @@ def random_batch(rng: random.Random) -> list[Record]:
 @pytest.mark.parametrize("sql", [*PLAIN, *OTHER])
 def test_batch_results_equal_per_record_results(sql: str) -> None:
     rng = random.Random(sql)
-    for _ in range(80):
+    for _ in range(size("SQL_BATCHES", 80, gate=20)):
         records = random_batch(rng)
         types: FieldTypes = rng.choice(({}, {}, {"a": BOOLEAN, "f": INT64}))
         together, singly = Sql(sql, types), Sql(sql, types)
