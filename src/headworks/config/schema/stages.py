@@ -65,7 +65,7 @@ class Stage(Service):
     )
     hosts: Annotated[list[Text], one_or_many, StoredIn(StageSpec, "devices")] = Field(
         default=[],
-        description="The devices that `modbus://*` polls: a list of `NAME=HOST:PORT/UNIT`, or a file such as "
+        description="The devices that the host `*` stands for: a list of `NAME=HOST:PORT/UNIT`, or a file such as "
         "`csv:meters.csv` with the columns `name`, `host`, `port` and `unit_id`. Further columns become fields.",
     )
     tags: Annotated[Text | None, StoredIn(StageSpec, "tags")] = Field(
