@@ -7,13 +7,14 @@ import shutil
 import sys
 import tempfile
 import zipfile
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from importlib.util import find_spec
 from pathlib import Path
 
 import headworks
 from headworks import plugins
 from headworks.client import Client, find_home, name_of
+from headworks.config.building.driver_checks import driver_objections
 from headworks.config.outbound import outbound_variables
 from headworks.connectors.table import driver_plugin_of
 from headworks.errors import Conflict, Error, NotFound, Refused
@@ -22,6 +23,7 @@ from headworks.home import Layout
 from headworks.host.releases.build_commands import BuildContext, run_command
 from headworks.host.releases.folders import ReleaseFolder, lock_of, remove_interrupted
 from headworks.names import short, unit_of
+from headworks.operations.applied_spec import applied_spec
 from headworks.operations.listener import Reporter
 
 DIGEST_DIGITS = 10
@@ -66,6 +68,20 @@ def restart_waiting(report: Reporter, client: Client, names: set[str]) -> None:
     if waiting := [name for name in failing if unit_of(name) in users]:
         client.ask("restart", waiting)
         report(f"starting {', '.join(map(short, waiting))}")
+
+
+def report_rejected_stages(report: Reporter, client: Client, added: Iterable[plugins.InstalledPlugin]) -> None:
+    """Refusing the driver instead would leave no order in which to change it together with its options."""
+    drivers = [plugin.name for plugin in added if plugin.kind == plugins.DRIVER]
+    units = applied_spec(client).units if drivers else {}
+    stages = {short(name): unit.stage for name, unit in units.items() if unit.stage}
+    for driver in drivers:
+        users = {name: stage for name, stage in stages.items() if driver_plugin_of(stage.source) == driver}
+        objections = driver_objections(str(client.home), driver, list(users.values())) if users else []
+        for name, objection in zip(users, objections, strict=True):
+            if objection:
+                report(f"the driver `{driver}` rejects {name}: {objection}")
+                report(f"correct {name} and apply it; until then it cannot restart, and keeps its previous driver")
 
 
 def _install(home: Path, directory: ReleaseFolder, package: str) -> None:

@@ -25,37 +25,58 @@ from headworks.connectors.polling.addresses import DRIVER_NAME, SERVER_COLUMNS
 from headworks.connectors.polling.connector import POLLER_OPTIONS
 from headworks.connectors.polling.driver import Driver, DriverOption
 from headworks.errors import Error, NotFound, Refused, Unavailable
+from headworks.model.stages import StageSpec
 from headworks.native import signals
 
 REASON_CHARS_MAX = 500
 
 
 class PluginWatch:
-    """Python cannot replace an imported package, so the stage exits when another version is installed."""
+    """Python cannot replace an imported package, so the stage exits when another version is installed.
 
-    def __init__(self, home: str, plugin: plugins.InstalledPlugin) -> None:
+    It keeps the loaded version if `objection` returns a reason why the installed one cannot run it.
+    """
+
+    def __init__(self, home: str, plugin: plugins.InstalledPlugin, objection: Callable[[], str] = str) -> None:
         self._home = home
         self._plugin = plugin
+        self._objection = objection
         self._identity = _identity(plugin.folder)
         self._digest = plugins.digest_of(plugin)
-        self._is_exiting = False
+        self._folder = plugin.folder
+        self._problem = ""
 
     def check(self) -> None:
         """Raises Unavailable if the plugin was removed or replaced."""
-        if _identity(self._plugin.folder) == self._identity:
-            return
-        try:
-            current = plugins.find(self._home, self._plugin.name, self._plugin.kind)
-        except NotFound as error:
-            raise Unavailable(error.message, hint=error.hint) from None
-        if (current, plugins.digest_of(current)) != (self._plugin, self._digest):
-            if not self._is_exiting:
-                self._is_exiting = True
-                signals.send(os.getpid(), signals.TERM)
-            raise Unavailable(
-                f"the plugin `{current.name}` was replaced; the next run uses {current.package} {current.version}"
-            )
-        self._identity = _identity(current.folder)
+        if self._identity is None or _identity(self._folder) != self._identity:
+            try:
+                current = plugins.find(self._home, self._plugin.name, self._plugin.kind)
+            except NotFound as error:
+                raise Unavailable(error.message, hint=error.hint) from None
+            self._folder = current.folder
+            self._identity = _identity(current.folder)
+            is_same = (current, plugins.digest_of(current)) == (self._plugin, self._digest)
+            self._problem = "" if is_same else self._switch_to(current)
+        if self._problem:
+            raise Unavailable(self._problem)
+
+    def _switch_to(self, current: plugins.InstalledPlugin) -> str:
+        package = f"{current.package} {current.version}"
+        if objection := self._objection():
+            return f"the stage keeps its previous plugin until it restarts, because {package} rejects it: {objection}"
+        signals.send(os.getpid(), signals.TERM)
+        return f"the plugin `{current.name}` was replaced; the next run uses {package}"
+
+
+def watch_driver(home: str, plugin: plugins.InstalledPlugin, stage: StageSpec) -> PluginWatch:
+    """Readings cannot wait, so the stage exits only for a driver that accepts it."""
+
+    def objection() -> str:
+        from headworks.config.building.driver_checks import driver_objections
+
+        return driver_objections(home, plugin.name, [stage])[0]
+
+    return PluginWatch(home, plugin, objection)
 
 
 def _identity(directory: Path) -> tuple[int, int] | None:

@@ -30,7 +30,7 @@ def test_an_installed_driver_polls_a_list():
     with site() as here, scale() as port:
         here.up()
         assert [(entry["name"], entry["kind"]) for entry in add(here).good().json["plugins"]] == [("scale", "driver")]
-        (here.folder / "hosts.csv").write_text("name,host,channel,hall\ndock,127.0.0.1,,A\nsilo,127.0.0.1,2,B\n")
+        (here.folder / "hosts.csv").write_text("name,host,channel,hall\ndock,127.0.0.1,1,A\nsilo,127.0.0.1,2,B\n")
         (here.folder / "tags.csv").write_text("name,address,scale,offset,unit\nkg,GROSS,0.1,-0.5,kg\n")
         here.up(LISTS.replace("PORT", str(port)))
         expected = {
@@ -52,6 +52,10 @@ def test_the_example_survives_an_update_and_a_removal_of_its_driver():
         add(here).good()
         wait_for(lambda: latest(here) == {"scale": {"kg": 12.5, "quality": "good"}})
         assert "must be `async`" in add(here, DRIVER + "ScaleDriver.connect = print\n", "1.1").err
+        assert "rejects scale" in add(here, DRIVER.replace("channel", "input"), "1.2").good().err
+        wait_for(lambda: "1.2 rejects it" in json.dumps(here.hw("status", "--json").json["stage_warnings"]))
+        before = here.hw("topic", "tail", "readings", "-n", "1").out
+        wait_for(lambda: here.hw("topic", "tail", "readings", "-n", "1").out != before)
         add(here, DRIVER.replace("int(value)", "-int(value)"), "2.0").good()
         wait_for(lambda: latest(here) == {"scale": {"kg": -12.5, "quality": "good"}})
         here.hw("backup", str(here.root / "backup.tar")).good()

@@ -90,6 +90,11 @@ def test_devices_that_die_together_do_not_block_an_earlier_one():
     assert not missed(read[0])
 
 
+def test_devices_that_die_together_cost_rounds_only_until_each_was_retried():
+    read, _ = simulate(lambda device, number: device and number >= 50, every_s=1, timeout_s=0.5, gateway_s=1.5)
+    assert len(missed(read[0])) <= 6 * 2
+
+
 def test_a_device_with_its_own_line_is_tried_in_every_round():
     _, failures = simulate(lambda *_: True, every_s=5, timeout_s=3, gateway_s=0, devices=1)
     assert failures[0] == 400

@@ -14,7 +14,7 @@ from headworks.connectors.device_lists import pack
 from headworks.connectors.polling.devices import resolve_stage
 from headworks.connectors.polling.fields import PolledField, split_definition
 from headworks.connectors.polling.runtime.source import PolledSource
-from headworks.drivers import Bad, Driver, Point, Suspect
+from headworks.drivers import Bad, Driver, DriverOption, Point, Suspect
 from headworks.model.stages import StageSpec
 from support.routes import route
 from support.waiting import wait_for
@@ -126,6 +126,28 @@ def test_a_faulty_driver_fails_only_that_device(outcome, warning):
         wait_for(lambda: records.extend(source.receive(0.1)) or len(records) >= 8)
         assert {(record.key, json.loads(record.value)["a"]) for record in records} == {(b"d0", 1), (b"d1", None)}
         assert warning in source.warning and "d0" not in source.warning
+
+
+@pytest.mark.parametrize(
+    ("query", "cells", "problem"),
+    [
+        ("", {"drop": 2, "serial_no": 7}, ""),
+        ("", {"hall": 2, "station": "North"}, ""),
+        ("?drop=1", {"drop_no": 2}, ""),
+        ("", {"drop_no": 2}, "may hold"),
+        ("", {"bus_address": "02"}, "may hold"),
+        ("?drop=1", {"drop": None}, "no valid `drop`"),
+        ("", {"drop": "#REF!"}, "no valid `drop`"),
+        ("", {"drop": 1.1}, "fractions"),
+        ("", {"password": "text"}, "cannot differ"),
+    ],
+)
+def test_a_column_that_could_select_another_device_is_refused(query, cells, problem):
+    driver = Scripted(None)
+    driver.options = {"drop": DriverOption(default="1", per_device=True), "password": DriverOption()}
+    spec = StageSpec(f"plugin:test://*{query}", ("out",), devices=pack([{"name": "a", "host": "127.0.0.1", **cells}]))
+    problems = resolve_stage(driver, route(source=spec.source).source, spec, "test").problems
+    assert [problem in reported.message for reported in problems] == ([True] if problem else [])
 
 
 def test_a_blocked_event_loop_is_reported(monkeypatch):

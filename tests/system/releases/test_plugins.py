@@ -134,4 +134,4 @@ load(sys.argv[1], checks=Checks.here(sys.argv[1]))
 print(json.dumps([name for name in sys.modules if name.startswith("headworks") and "plugin" in name]))
 """
     done = subprocess.run([sys.executable, "-c", code, tmp_path], capture_output=True, check=True)
-    assert json.loads(done.stdout) == []
+    assert json.loads(done.stdout) == ["headworks.connectors.plugin", "headworks.connectors.plugin.declaration"]

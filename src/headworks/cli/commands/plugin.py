@@ -20,6 +20,7 @@ from headworks.operations.plugin_packages import (
     DIGEST_DIGITS,
     add_package,
     remove_package,
+    report_rejected_stages,
     restart_waiting,
 )
 
@@ -51,6 +52,7 @@ def add_plugin(cli: CliContext, package: str) -> None:
     _print_plugins(cli, added)
     with suppress(Error):  # the package is installed, and the stages retry on their own
         restart_waiting(cli.message, cli.client().at_once(), {entry.name for entry in added})
+        report_rejected_stages(cli.message, cli.client().at_once(), added)
 
 
 @plugin.command("rm")

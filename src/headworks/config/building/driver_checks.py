@@ -24,7 +24,7 @@ from headworks.native.accounts import effective_uid
 if TYPE_CHECKING:
     from headworks.config.building.declared import Declared
 
-CHECK_S_MAX = 60.0
+CHECK_S_MAX = 20.0  # below the watchdog of a stage, which also runs the check
 PROBLEMS_MAX = 50  # of one stage
 CAUSE_CHARS_MAX = 500
 
@@ -44,6 +44,14 @@ def check_drivers(stages: Iterable[tuple[Declared, StageSpec]], home: str) -> No
             continue
         for (declared, stage), problems in zip(users, results, strict=True):
             _report(declared, stage, problems)
+
+
+def driver_objections(home: str, name: str, stages: Sequence[StageSpec]) -> list[str]:
+    """For each stage, the first reason why the installed driver cannot run it, or an empty string."""
+    try:
+        return [problems[0].message if problems else "" for problems in _run_driver(home, name, stages)]
+    except Unavailable as error:
+        return [error.message] * len(stages)
 
 
 def _run_driver(home: str, name: str, stages: Sequence[StageSpec]) -> list[list[FieldProblem]]:

@@ -15,6 +15,7 @@ from headworks.connectors.polling.addresses import SERVER_COLUMNS, listed_server
 from headworks.connectors.polling.connector import POLLER_OPTIONS
 from headworks.connectors.polling.driver import Device, Driver
 from headworks.connectors.polling.fields import PolledField, split_definition
+from headworks.connectors.polling.option_columns import column_problems
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
 from headworks.model.stages import Address, StageSpec
@@ -56,8 +57,9 @@ def resolve_stage(
         except ValueError as error:
             message, _, hint = str(error).partition("; ")
             problems.append(FieldProblem(field_name, message, hint))
-    if spec.devices:
-        devices, device_problems = listed_devices(driver, address, unpack(spec.devices), options, fields)
+    if rows := unpack(spec.devices):
+        problems += column_problems(driver.options, address.options, rows)
+        devices, device_problems = listed_devices(driver, address, rows, options, fields)
         return Resolution(devices, problems + device_problems)
     try:
         return Resolution([PolledDevice(single_device(driver, address, name, options), fields, {})], problems)

@@ -80,11 +80,12 @@ class LineSchedule:
         has_time = now < self._next_round_at
         if device.standing is _Standing.WORKING:
             return has_time or self._round_failures < 2  # several devices may have died at once
-        if device.standing is _Standing.RECENT or not self._alive:
+        is_first_retry = device.standing is _Standing.RECENT and device.failures == 1
+        if not self._alive or (is_first_retry and not self._round_failures):
             return has_time or not self._round_failures
         is_catching_up = self._has_failed_before and not has_time
         may_overrun = not (self._round_failures or is_catching_up)  # or a full line would never be searched
-        if device.standing is _Standing.UNTRIED:
+        if device.standing is not _Standing.DEAD:
             return self._free_at(now) < self._next_round_at or may_overrun
         if now < max(device.retry_at, self._rest_until):
             return False

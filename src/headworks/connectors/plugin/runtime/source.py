@@ -7,17 +7,17 @@ from headworks.connectors.plugin.declaration import driver_name
 from headworks.connectors.polling.devices import resolve_stage
 from headworks.connectors.polling.runtime.source import PolledSource
 from headworks.errors import Unavailable
-from headworks.stage.plugin_loading import PluginWatch, load_driver
+from headworks.stage.plugin_loading import load_driver, watch_driver
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 
 
 class PluginSource(PolledSource):
-    """Restarts when the plugin is replaced. If it is removed, polling continues, because readings cannot wait."""
+    """Restarts when the plugin is updated. If it is removed or rejects the stage, polling continues with a warning."""
 
     def __init__(self, route: Route) -> None:
         plugin = plugins.find(route.home, driver_name(route.source), plugins.DRIVER)
-        self._watch = PluginWatch(route.home, plugin)
+        self._watch = watch_driver(route.home, plugin, route.spec)
         self._plugin_warning = ""
         driver = load_driver(plugin)
         super().__init__(route, driver, resolve_stage(driver, route.source, route.spec, route.stage_name).checked())

@@ -81,7 +81,8 @@ class PolledSource(BackgroundSource):
             dead = [f"{name} ({outage})" for name, outage in outages.items()]
             warnings = [f"cannot poll {len(dead)} of {len(self._states)} devices: {first_few(dead)}"] if dead else []
         else:
-            warnings = [f"cannot poll {self.address.shown}: {outage}" for outage in dict.fromkeys(outages.values())]
+            causes = ", ".join(dict.fromkeys(outages.values()))
+            warnings = [f"cannot poll {self.address.shown}: {causes}"] if causes else []
         if problems:
             warnings.append(f"bad readings from {first_few([f'{name} ({text})' for name, text in problems.items()])}")
         return "; ".join(warnings)
@@ -123,7 +124,7 @@ class PolledSource(BackgroundSource):
             skipped = await line.poll(self._add, self._schedule.due_at)
             rounds_due = self._rounds_due.pop(line)
             if skipped or rounds_due > 1:
-                self._count_skipped(line, skipped, max(0, rounds_due - 1))
+                self._count_skipped(line, skipped + max(0, rounds_due - 1) * len(line.states))
             if not rounds_due:
                 break
             self._rounds_due[line] = 0
@@ -133,13 +134,10 @@ class PolledSource(BackgroundSource):
     def _is_gathering(self) -> bool:
         return time.monotonic() < self._schedule.due_at - self._schedule.every_s + GATHER_S
 
-    def _count_skipped(self, line: PolledLine, devices: int, rounds: int) -> None:
-        """Single devices are skipped only after the failure of another one, which has its own warning."""
-        every_s = self._schedule.every_s
+    def _count_skipped(self, line: PolledLine, polls: int) -> None:
         name = line.states[0].device.name
         example = name if len(line.states) == 1 else f"the gateway of {name}"
-        self.missed.skipped(devices, every_s, is_reported=True)
-        self.missed.skipped(rounds * len(line.states), every_s, is_reported=line.is_dead, example=example)
+        self.missed.skipped(polls, self._schedule.every_s, is_reported=line.is_dead, example=example)
 
     def _add(self, state: DeviceState) -> None:
         key = state.device.name
