@@ -6,7 +6,10 @@ import io
 import zipfile
 
 STRINGS = '<sst><si><r><t>10</t></r><r><rPr><vertAlign val="superscript"/></rPr><t>2</t></r></si></sst>'
-STYLES = '<styleSheet><cellXfs><xf numFmtId="0"/><xf numFmtId="16"/></cellXfs></styleSheet>'  # style 1 is a date
+STYLES = (  # style 1 is a date, 2 is `0.00`, and 3 has a custom format
+    "<styleSheet><numFmts><numFmt numFmtId='164' formatCode='{}'/></numFmts><cellXfs>"
+    '<xf numFmtId="0"/><xf numFmtId="16"/><xf numFmtId="2"/><xf numFmtId="164"/></cellXfs></styleSheet>'
+)
 
 
 def sheet_xml(text: str, merged: str = "") -> str:
@@ -20,8 +23,8 @@ def sheet_xml(text: str, merged: str = "") -> str:
     return f"<worksheet><sheetData>{rows}</sheetData>{merges}</worksheet>"
 
 
-def workbook(**sheets: str) -> bytes:
-    parts = {**sheets, "sharedStrings": STRINGS, "styles": STYLES}
+def workbook(number_format: str = "General", /, **sheets: str) -> bytes:
+    parts = {**sheets, "sharedStrings": STRINGS, "styles": STYLES.format(number_format)}
     entries = "".join(f'<sheet name="{name}" r:id="{name}"/>' for name in sheets)
     relations = "".join(f'<Relationship Id="{name}" Type="x/{name}" Target="{name}.xml"/>' for name in parts)
     file = io.BytesIO()

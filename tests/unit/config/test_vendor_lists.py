@@ -46,6 +46,11 @@ def errors(*arguments: Any, **options: Any) -> str:
 
 
 CLEAR = [
+    (
+        f"{PLAIN},Format\na,400001,U16,FIX2\nb,400002,S16,TEMP\nc,400003,U16,ENUM",
+        "holding 0 uint16 * 0.01; holding 1 int16 * 0.1; holding 2 uint16",
+    ),
+    (f"{PLAIN},Unit,Divisor\na,400001,U16,°C x10,10", "holding 0 uint16 * 0.1"),
     (f"{PLAIN},FC\na,400002.0,U16,3.0", "holding 1 uint16"),
     (f"{PLAIN}\na,40001,U16\nb,30011,Float\nc,00002,Bool", "holding 0 uint16; input 10 float32; coil 1"),
     (f"{PLAIN}\na,465536,Word\nb,010001,\nc,100001,U8", "holding 65535 uint16; coil 10000; discrete 0"),
@@ -72,6 +77,12 @@ CLEAR = [
     (KEPWARE + "a,40101,Short,1,Linear,0,10,1,2,1", "holding 100 int16 * -0.1 -1"),
 ]
 AMBIGUOUS = [  # the list, a part of the error, the options that resolve it, and the result
+    (f"{PLAIN},Unit\na,400001,U16,°C x10", "or a divisor", "unit_numbers=divisor", "holding 0 uint16 * 0.1"),
+    (f"{PLAIN},Unit\na,400001,U16,Wx10", "or a divisor", "unit_numbers=scale", "holding 0 uint16 * 10"),
+    (f"{PLAIN},Unit\na,400001,U16,4-20mA", "not understood", "unit_numbers=text", "holding 0 uint16"),
+    (f'{PLAIN},Unit\na,400001,U16,"1,000 kWh"', "thousands", "decimal=.", "holding 0 uint16 * 1000"),
+    (f"{PLAIN},Format\na,400001,U16,Hex", "map=type:type", "map=type:type", "holding 0 uint16"),
+    (f"FC 03/04\n{PLAIN}\na,0x64,U16", "no `table`", "table=input&base=1", "input 99 uint16"),
     (f"{PLAIN},FC\na,100,U16,3", "from 0 or from 1", "base=1", "holding 99 uint16"),
     (f"{PLAIN},FC\na,33000,U16,4", "or Modicon numbers", "base=0", "input 33000 uint16"),
     (f"{PLAIN}\na,400001,U16\nb,1,Bool", "mixes Modicon", "base=modicon", "holding 0 uint16; coil 0"),
@@ -126,12 +137,71 @@ def test_ambiguous_lists_need_an_option(
         (f"{PLAIN}\nInput registers\na,0,U16", "table=holding", "another table"),
         (f"{PLAIN},Scale\na,400001,U16,0,1", "", "header's 4 cells"),
         (KEPWARE + "a,40001,Word,1,Square Root,0,1,0,2,0", "", "not a valid number"),
+        (f"Input registers (FC04),,\n{PLAIN}\na,0,U16", "table=holding", "another table"),
+        (f"{PLAIN}\na,0,U16\nFunction code 04,,\nb,1,U16", "table=holding", "another table"),
+        (f"{PLAIN},FC\n# FC 0x04\na,0,U16,", "table=holding", "another table"),
+        (f"{PLAIN}\na,0x64,U16\nb,101,U16", "table=holding&base=1", "only to the decimal"),
+        (f"{PLAIN},Unit\na,400001,U16,LSB = 0.1 V", "", "not understood"),
+        (f"{PLAIN},Unit,Scale\na,400001,U16,V/10,0.01", "", "different scales"),
         (PLAIN, "map=name:nome", "not a valid mapping"),
         (PLAIN, "base=2", "must be one of"),
     ],
 )
 def test_contradictions_are_rejected(tmp_path: Path, content: str, options: str, message: str) -> None:
     assert message in errors(tmp_path, content, options)
+
+
+def test_factors_in_units_become_scales(tmp_path: Path) -> None:
+    tenths = ("x0.1 V", "V*0.1", "V/10", "1/10 V", "10^-1 V", "10⁻¹V", "1E-1 V", ".1V", "V (0.1)", "0,1\nV")
+    units = ("m3/h", "1/min", "ppm CO2", "mmH2O", "W/m^2", "µg/m³", "min-1", "l/100km", "PM2.5", "1")
+    expected = {
+        **dict.fromkeys(tenths, ("* 0.1", "V")),
+        **{unit: ("", unit) for unit in units},
+        "0,01": ("* 0.01", None),
+        "100mV": ("* 100", "mV"),
+        "m3/10": ("* 0.1", "m3"),
+        "lux 0.5": ("* 0.5", "lux"),
+        "0=Off,1=Add 0.1 V": ("", None),
+    }
+    content = f"{PLAIN},Unit" + "".join(f'\nv{n},{n},U16,"{cell}"' for n, cell in enumerate(expected))
+    rows, warnings = load(tmp_path, content, "table=input")
+    assert [(row["register"].partition("uint16")[2].strip(), row["unit"]) for row in rows] == list(expected.values())
+    assert not warnings
+
+
+@pytest.mark.parametrize("unit", ["V/10", "V x10", "4-20mA"])
+def test_version_1_keeps_numbers_in_units_with_a_warning(tmp_path: Path, unit: str) -> None:
+    rows, warnings = load(tmp_path, f"{NATIVE}unit\nv,input,1,int16,{unit}", version=1)
+    assert rows == [{"name": "v", "register": "input 1 int16", "unit": unit}]
+    assert unit in warnings
+
+
+@pytest.mark.parametrize(
+    ("cells", "number_format", "expected"),
+    [
+        ('<c s="2"><v>1024.1</v></c>,Bool', "", "holding 1024 bit10"),
+        ('<c s="2"><v>2</v></c>,Bool', "", "holding 2 bit0"),
+        ('<c s="3"><v>2000</v></c>,U16', "#,##0.00_);[Red](0)", "holding 2000 uint16"),
+        ('<c s="3"><v>10</v></c>,U16', '0000"H"', "holding 16 uint16"),
+        ('<c s="3"><v>1</v></c>,U16', '"4"0000', "holding 40001 uint16"),
+        ('1,U16,<c s="3"><v>0.001</v></c>', "0.0%", "holding 1 uint16 * 0.1"),
+        ('1,U16,<c s="3"><v>0.001</v></c>', '0.0" kWh"', "holding 1 uint16 * 0.001"),
+    ],
+)
+def test_numeric_cells_keep_displayed_digits(tmp_path: Path, cells: str, number_format: str, expected: str) -> None:
+    content = workbook(number_format, A=sheet_xml(f"{PLAIN},Unit\na,{cells}"))
+    assert registers(tmp_path, content, "table=holding&base=0&first_bit=0") == expected
+
+
+def test_empty_cells_can_repeat_the_value_above(tmp_path: Path) -> None:
+    content = f"{PLAIN},Table,Slave ID\nReserved,1,,Input,2\nb,0,U16,,"
+    rows, warnings = load(tmp_path, content, "table=holding")
+    assert warnings.count("blanks=above") == 2
+    assert load(tmp_path, content, "table=holding&blanks=default") == (rows, "")
+    assert registers(tmp_path, content, "blanks=above&skip=2") == "input 0 uint16 unit=2"
+    hosts = "Name,IP,Slave ID\na,one,2\nb,two,"
+    assert "blanks=above" in load(tmp_path, hosts, stage=HOSTS, version=1)[1]
+    assert load(tmp_path, hosts, "blanks=above", HOSTS)[0][1]["unit_id"] == "2"
 
 
 def test_one_cell_settles_the_decimal_separator(tmp_path: Path) -> None:
@@ -221,7 +291,7 @@ def test_workbooks_have_formulas_merged_cells_and_sheets(tmp_path: Path) -> None
     [
         (with_scale('<c t="e"><v>#REF!</v></c>'), "#REF! (row 2"),
         (with_scale("<c><f>1/10</f><v/></c>"), "#CALC!"),
-        (with_scale('<c s="1"><v>46032</v></c>'), "not a valid number"),
+        (with_scale('<c s="1"><v>46032</v></c>'), "is a date"),
         (with_scale("1", "A1:A9999999"), "more than 2,000,000 cells"),
         ('<!DOCTYPE a [<!ENTITY b "c">]>' + with_scale("1"), "not a valid XLSX"),
     ],

@@ -84,8 +84,11 @@ def _file_address(text: str, list_format: ListFormat) -> Address:
     kind, _, rest = text.partition(":")
     if kind not in _OPTIONS:
         raise Refused(f"write `{'xlsx' if '.xlsx' in text.lower() else 'csv'}:{text[:80]}` for a file")
+    declared = {"blanks": ("above", "default"), **list_format.options}
+    if "scale" in list_format.columns:
+        declared["unit_numbers"] = ("scale", "divisor", "text")
     try:
-        path, options = split_path(rest, {*_OPTIONS[kind], *list_format.options}, "this list")
+        path, options = split_path(rest, {*_OPTIONS[kind], *declared}, "this list")
     except ValueError as error:
         raise Refused(str(error)) from None
     if not path.strip("/"):
@@ -94,7 +97,7 @@ def _file_address(text: str, list_format: ListFormat) -> Address:
         parts = [part for part in rest.partition("?")[2].split("&") if part.startswith(f"{name}=")]
         if parts:
             options[name] = ",".join(unquote(part.partition("=")[2]) for part in parts)
-    choices = {name: choice(name, *values) for name, values in list_format.options.items() if values}
+    choices = {name: choice(name, *values) for name, values in declared.items() if values}
     checks = {**LOOKUPS["csv"].options, **choices}
     for name, value in options.items():
         if name in checks and (problem := checks[name](value)):

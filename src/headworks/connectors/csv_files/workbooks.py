@@ -12,11 +12,12 @@ import re
 import zipfile
 import zlib
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import datetime
 from xml.etree.ElementTree import Element, TreeBuilder
 from xml.parsers import expat
 
 from headworks.connectors.csv_files.layout import CsvRow
+from headworks.connectors.csv_files.number_formats import BUILT_IN, displayed
 from headworks.errors import Refused
 
 XML_BYTES_MAX = 32 << 20  # of all parts that are read, after decompression
@@ -24,7 +25,6 @@ ELEMENTS_MAX = 1_000_000  # of all parts
 CELLS_MAX = 2_000_000  # including merged cells, and empty ones to the left of a value
 TEXT_CHARS_MAX = 32 << 20  # of all cells, which can share one long string
 NOT_CALCULATED = "#CALC!"  # replaces a formula without a stored result
-_DATE_FORMATS = {*range(14, 23), *range(27, 37), *range(45, 48), *range(50, 59)}  # built in
 _DAMAGED = (
     zipfile.BadZipFile, zlib.error, expat.ExpatError, EOFError, LookupError, ValueError, OverflowError, RuntimeError,
 )  # fmt: skip
@@ -142,23 +142,16 @@ class _Workbook:
             return self._strings[int(value)]
         if kind == "b":
             return "true" if value in ("1", "true") else "false"
-        return self._number(float(value), self._formats.get(int(cell.get("s", 0)), "")) if kind == "n" else value
-
-    def _number(self, number: float, number_format: str) -> str:
-        """A spreadsheet turns `1/10` into a date, whose serial number must not pass for a factor."""
-        if re.search("[dmyhs]", number_format):
-            moment = self._epoch + timedelta(seconds=round(number * 86400))
-            return moment.isoformat().removesuffix("T00:00:00")
-        text = f"{number:.15g}".replace(".", self._decimal)
-        return text.zfill(len(number_format)) if set(number_format) == {"0"} and text.isdigit() else text
+        if kind != "n":
+            return value
+        return displayed(float(value), self._formats.get(int(cell.get("s", 0)), ""), self._decimal, self._epoch)
 
 
 def _number_formats(styles: Element) -> Iterator[str]:
-    """The format code of each style, without literal text and colours."""
-    codes = dict.fromkeys(_DATE_FORMATS, "d")
+    """The format code of each style."""
+    codes = dict(BUILT_IN)
     for custom in styles.iterfind("numFmts/numFmt"):
-        code = custom.attrib["formatCode"][:255].lower()
-        codes[int(custom.attrib["numFmtId"])] = re.sub(r'"[^"]*"|\[[^\]]*\]|[\\_*].', "", code)
+        codes[int(custom.attrib["numFmtId"])] = custom.attrib["formatCode"][:255]
     for style in styles.iterfind("cellXfs/xf"):
         yield codes.get(int(style.get("numFmtId", 0)), "")
 

@@ -6,6 +6,7 @@ reading.py     the steps from a file to rows; start here
 sheets.py      finds the header in a CSV file or a workbook
 titles.py      decides which column holds which setting
 scaling.py     turns factors, divisors and ranges into `scale` and `offset`
+units.py       separates the factor from a unit such as `0.1 V`
 names.py       turns labels into field names
 findings.py    collects and groups errors and warnings
 literal.py     the stricter reading whose results `version: 1` preserves

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from headworks.connectors.csv_files.columns import Column, resolve_types
 from headworks.connectors.csv_files.layout import CsvRow
 from headworks.connectors.csv_files.tables import csv_options, with_address_options
-from headworks.connectors.device_lists import TAGS_MAX, UNIT_CHARS_MAX, Row, plain_cell
+from headworks.connectors.device_lists import TAGS_MAX, Row, plain_cell
 from headworks.connectors.list_files.findings import Finding, Findings
 from headworks.connectors.list_files.names import resolve_names
 from headworks.connectors.list_files.scaling import resolve_scaling
@@ -24,6 +24,8 @@ _ERROR_VALUE = re.compile(r"#(N/[ABD]|NV|Н/Д|SAKNAS|GETTING_DATA|[¡¿]?[\w/]+
 _PLACEHOLDER = re.compile(r"[-–—/\\]+|n/?a|none", re.IGNORECASE)
 _RESERVED = re.compile(r"\W*(reserved|reserviert|spare|unused|not used)[\W\d]*", re.IGNORECASE)
 _INTEGERS = ("port", "unit_id", "function", "count", "bit")  # pandas writes 502.0 if the column has an empty cell
+_DEFAULTED = ("port", "unit_id", "table", "function", "order")  # an empty cell could also mean "as above"
+_DATE = re.compile(r"\d{4}-\d\d-\d\d(T[\d:]+)?")
 _SKIP_HINT = "correct it, or omit rows with an option such as `skip=7,20-25`"
 
 
@@ -68,10 +70,13 @@ def _read_table(content: bytes, address: Address, list_format: ListFormat, findi
     is_native = all(titles.get(name) == name for name in list_format.required)
     mapped = set(vocabulary.mapped.values())
     table = ListTable({}, titles, others, mapped, is_native, address.options, sheet.delimiter, findings)
+    table.headings = _headings(sheet, address.options)
+    above = {setting: _cells_above(sheet, positions[titles[setting]]) for setting in _DEFAULTED if setting in titles}
     for row in rows:
         with findings.at(row.line):
             cells = {setting: row.cells[positions[title]] for setting, title in titles.items()}
             if not _is_filler(table, list_format, row, cells) and not _has_error_values(table, row.line, cells):
+                _fill_blanks(table, row.line, cells, above)
                 table.rows[row.line] = _settings(table, list_format, cells, required)
     if len(table.rows) > TAGS_MAX:
         raise Refused(f"it has more than {TAGS_MAX:,} rows", hint="use several stages")
@@ -81,6 +86,38 @@ def _read_table(content: bytes, address: Address, list_format: ListFormat, findi
         hint = "to use one, add `map=TITLE:SETTING`; `map=TITLE:other` confirms that it is not needed"
         findings.warn(f"these columns are ignored: {', '.join(ignored)}", hint)
     return table
+
+
+def _headings(sheet: Sheet, options: Mapping[str, str]) -> dict[int, str]:
+    """The text of the rows above the header and of those with a single cell, including comments."""
+    skipped = _line_ranges(options.get("skip", ""))
+    rows = sheet.preamble + [row for row in sheet.rows if sum(bool(cell.strip()) for cell in row.cells) == 1]
+    return {line: " ".join(cells) for line, cells in rows if not any(line in lines for lines in skipped)}
+
+
+def _cells_above(sheet: Sheet, index: int) -> dict[int, str]:
+    """By line, the nearest value above each empty cell of a column. Skipped rows can supply it."""
+    above = {}
+    latest = ""
+    for line, cells in sheet.rows:
+        if index < len(cells) and cells[index].strip():
+            latest = cells[index].strip()[:CELL_CHARS_MAX]
+        elif latest:
+            above[line] = latest
+    return above
+
+
+def _fill_blanks(table: ListTable, line: int, cells: dict[str, str], above: Mapping[str, Mapping[int, str]]) -> None:
+    for setting, values in above.items():
+        if line not in values:
+            continue
+        title = table.titles[setting]
+        is_documented = table.is_native and title == setting and setting != "table"
+        if table.options.get("blanks") == "above":
+            cells[setting] = values[line]
+        elif "blanks" not in table.options and not is_documented:
+            hint = "add `blanks=above` to repeat that value, or `blanks=default` to confirm"
+            table.findings.warn(f"an empty `{title}` takes the default, not the value above it", hint, line)
 
 
 def _drop_repeated(table: ListTable) -> None:
@@ -142,7 +179,6 @@ def _is_filler(table: ListTable, list_format: ListFormat, row: CsvRow, cells: Ma
     if not isinstance(list_format, TagsFormat):
         return False
     if sum(map(bool, row.cells)) == 1:
-        table.headings[row.line] = "".join(row.cells)
         table.findings.warn(
             "rows with a single cell are skipped as headings", "to confirm, list them in `skip`", row.line
         )
@@ -164,16 +200,17 @@ def _has_error_values(table: ListTable, line: int, cells: Mapping[str, str]) -> 
 def _settings(
     table: ListTable, list_format: ListFormat, cells: Mapping[str, str], required: Sequence[Sequence[str]]
 ) -> Row:
+    for setting, cell in cells.items():
+        if setting != "name" and _DATE.fullmatch(cell):
+            hint = "a spreadsheet turns entries such as 1/10 into dates; format the column as text, and retype them"
+            raise Refused(f"`{table.titles[setting]}` is a date", hint=hint)
     row: Row = {setting: _unquoted(cell) or None for setting, cell in cells.items()}
-    row |= {name: row[name].removesuffix(".0") for name in _INTEGERS if row.get(name)}
+    row |= {name: re.sub(r"\.00?$", "", row[name]) for name in _INTEGERS if row.get(name)}
     row["name"] = single_spaced(row["name"] or "")
     if not list_format.keeps_other_columns:
         row |= {
             name: None for name, cell in cells.items() if name not in ("name", "null") and _PLACEHOLDER.fullmatch(cell)
         }
-        unit = row.get("unit") or ""
-        if len(unit) > UNIT_CHARS_MAX or "=" in unit or not unit.isprintable():  # a legend, such as `0=Off;1=On`
-            row["unit"] = None
     may_be_unnamed = not list_format.keeps_other_columns and not table.is_native
     for names in required:
         if not any(map(row.get, names)) and not (may_be_unnamed and "name" in names):

@@ -11,13 +11,15 @@ from decimal import Decimal
 
 from headworks.connectors.csv_files.columns import possible_numbers
 from headworks.connectors.device_lists import Row, plain_cell
+from headworks.connectors.list_files.units import split_unit
 from headworks.connectors.list_formats import ListTable, Lookalike
 from headworks.errors import Refused
 
 EXPONENT_MAX = 18
 _FACTORS = ("scale", "divisor", "exponent", "decimals")
 _RANGES = ("raw_low", "raw_high", "scaled_low", "scaled_high")
-SCALING_COLUMNS = (*_FACTORS, *_RANGES, "negate")
+SCALING_COLUMNS = (*_FACTORS, *_RANGES, "negate", "fixed_point")
+FIXED_POINT = re.compile("FIX ?([0-9])", re.IGNORECASE)
 SCALING_TITLES = {
     "scale": "factor multiplier resolution scale_factor scaling scaling_factor gain faktor",
     "divisor": "divider division_factor divide_by",
@@ -32,13 +34,15 @@ SCALING_LOOKALIKES = (
     Lookalike(
         r"s[ck]al(?!ed_data)|fa[ck]tor|gain|mult|(^|_)(div|ratio)|coef|resol|precis|accura|weight", _FACTORS, r".*\d.*"
     ),
+    Lookalike(r"", ("fixed_point",), r"FIX ?[1-9]"),
+    Lookalike(r"format", ("fixed_point",), r"TEMP"),
     Lookalike(r"offset|bias", ("offset",), r".*[1-9].*"),
     Lookalike(r"formula|conver|transform|equation", ()),
 )
 _OPERATION = re.compile(
     r"(?:(?P<divide>1? ?[/÷])|(?P<multiply>[*x\u00d7])|(?P<power>10\^))? ?(?P<number>.*)", re.I | re.S
 )
-_SCALED_UNIT = re.compile(r"(0[.,]0{0,8}[125]|10{1,9}) ?((?:[^\W\d]|[°%℃])\S*)")
+_UNSCALED_FORMAT = re.compile("RAW|ENUM|TAGLIST|DT|TM|DURATION|DAUER|FW|HW|REV|IP4|UTF-?8|FUN[CK]TION_SEC")
 
 
 def resolve_scaling(table: ListTable) -> None:
@@ -49,7 +53,7 @@ def resolve_scaling(table: ListTable) -> None:
     for line, row in table.rows.items():
         scale, offset = Decimal(1), Decimal(0)
         with table.findings.at(line):
-            scale, offset = _scaling(table, row)
+            scale, offset = _scaling(table, line, row)
         row.update(scale=plain_cell(scale), offset=plain_cell(offset))
 
 
@@ -97,23 +101,29 @@ def _check_offsets(table: ListTable) -> None:
         table.findings.refuse(f"the column `{title}` could hold addresses", hint)
 
 
-def _scaling(table: ListTable, row: Row) -> tuple[Decimal, Decimal]:
+def _scaling(table: ListTable, line: int, row: Row) -> tuple[Decimal, Decimal]:
     offset = _number(table, "offset", row.get("offset") or "0")
     is_linear = (row.get("scale") or "").lower() == "linear"
     if is_linear or ("scale" not in row and row.get("raw_high") and row.get("scaled_high")):
         scale, intercept = _from_ranges(table, row)
         offset += intercept
+        factors = {scale}
     else:
-        scale = _from_factors(table, row)
+        factors = _from_factors(table, row) - {Decimal(1)}
+    in_unit, row["unit"] = split_unit(table, line, factors)
+    if in_unit != 1:
+        factors.add(in_unit)
+    if len(factors) > 1:
+        raise Refused("two columns give different scales", hint="ignore one of them with `map=TITLE:other`")
+    scale = factors.pop() if factors else Decimal(1)
     if not scale:
         raise Refused("a scale of 0 would discard the value", hint="leave the cell empty for an unscaled value")
-    if (row.get("negate") or "0").lower() not in ("0", "false", "no"):
+    if not re.fullmatch("0[.,]?0*|false|no", (row.get("negate") or "0").lower()):
         return -scale, -offset
     return scale, offset
 
 
-def _from_factors(table: ListTable, row: Row) -> Decimal:
-    """Also removes the factor from a unit such as `0.1 V`."""
+def _from_factors(table: ListTable, row: Row) -> set[Decimal]:
     cells = {column: row[column] for column in _FACTORS if row.get(column)}
     if "decimals" in cells and "decimals" not in table.mapped:
         is_fractional = re.match("(?i)float|real|double|f32|f64", row.get("type") or "")
@@ -122,13 +132,18 @@ def _from_factors(table: ListTable, row: Row) -> Decimal:
             hint = f"add `map={title}:decimals` to read 2301 with 1 decimal as 230.1, or `map={title}:other`"
             raise Refused(f"the column `{title}` could scale the values or only format them", hint=hint)
     factors = {_factor(table, column, cell) for column, cell in cells.items()}
-    if match := _SCALED_UNIT.fullmatch(row.get("unit") or ""):
-        factors.add(Decimal(match[1].replace(",", ".")))
-        row["unit"] = match[2]
-    factors.discard(Decimal(1))
-    if len(factors) > 1:
-        raise Refused("two columns give different scales", hint="ignore one of them with `map=TITLE:other`")
-    return factors.pop() if factors else Decimal(1)
+    if row.get("fixed_point"):
+        factors.add(_fixed_point(row["fixed_point"].upper()))
+    return factors
+
+
+def _fixed_point(cell: str) -> Decimal:
+    """The multiplier of a format in SMA's notation."""
+    if match := FIXED_POINT.fullmatch("FIX1" if cell == "TEMP" else cell):
+        return Decimal(10) ** -int(match[1])
+    if not _UNSCALED_FORMAT.fullmatch(cell):
+        raise Refused(f"unknown format `{cell[:40]}`", hint="write FIX2 for two decimals, or RAW for no scale")
+    return Decimal(1)
 
 
 def _factor(table: ListTable, column: str, cell: str) -> Decimal:

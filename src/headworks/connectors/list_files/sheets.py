@@ -31,6 +31,7 @@ class Sheet(NamedTuple):
     header: list[str]
     rows: list[CsvRow]
     delimiter: str
+    preamble: list[CsvRow]  # the rows before `rows`, without the header
 
 
 def read_sheet(content: bytes, address: Address, known: Collection[str]) -> Sheet:
@@ -55,11 +56,12 @@ def read_sheet(content: bytes, address: Address, known: Collection[str]) -> Shee
     has_header = options.header_line or not options.columns
     first_line = max(options.data_line or 0, header.line + 1 if has_header else 0)
     last_line = options.last_line or rows[-1].line
+    preamble = [row for row in rows if row.line < first_line and row is not header]
     rows = [row for row in rows if first_line <= row.line <= last_line and row.cells[: row.width] != titles]
     if delimiter and not options.columns and all(len(row.cells) == len(header.cells) for row in rows):
         rows = [CsvRow(line, cells[: len(titles)]) for line, cells in rows]  # drops notes beside the table
         rows = [row for row in rows if any(map(str.strip, row.cells))]
-    return Sheet([" ".join(title.split()) for title in titles], rows, delimiter)
+    return Sheet([" ".join(title.split()) for title in titles], rows, delimiter, preamble)
 
 
 def _csv_rows(content: bytes, options: CsvOptions, known: Collection[str]) -> tuple[str, list[CsvRow]]:

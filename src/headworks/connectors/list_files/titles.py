@@ -7,7 +7,7 @@ import unicodedata
 from collections.abc import Mapping, Sequence
 
 from headworks.connectors.list_files.findings import Findings
-from headworks.connectors.list_files.scaling import SCALING_COLUMNS, SCALING_LOOKALIKES, SCALING_TITLES
+from headworks.connectors.list_files.scaling import FIXED_POINT, SCALING_COLUMNS, SCALING_LOOKALIKES, SCALING_TITLES
 from headworks.connectors.list_formats import HostsFormat, ListFormat, Lookalike
 from headworks.errors import Refused
 
@@ -77,6 +77,10 @@ class Vocabulary:
             if setting != OTHER and assigned.setdefault(setting, title) != title:
                 raise Refused(f"`map` has two columns for `{setting}`")
         free = [title for title in columns if title not in self.mapped]
+        formats = [title for title in free if "format" in title and any(map(FIXED_POINT.fullmatch, columns[title]))]
+        if formats and "fixed_point" in self._keys and "fixed_point" not in assigned:
+            assigned["fixed_point"] = formats[0]
+            free.remove(formats[0])
         for setting, keys in self._keys.items():
             matches = [title for key in dict.fromkeys(keys) for title in free if title_key(title) == key]
             matches = matches or [title for title in free if self._is_identified(setting, title, columns[title])]
@@ -87,7 +91,7 @@ class Vocabulary:
             free.remove(first)
             if others and setting not in _FIRST_TITLE_WINS:
                 message = f"the columns `{first}` and `{others[0]}` could both hold `{setting}`"
-                findings.refuse(message, f"choose one, as in `map={others[0]}:{setting}`")
+                findings.refuse(message, f"add `map={first}:{setting}` or `map={others[0]}:{setting}`")
         for title in free:
             self._check_lookalikes(title, columns[title], assigned, findings)
         return assigned

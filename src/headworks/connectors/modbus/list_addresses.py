@@ -24,6 +24,15 @@ _TABLE_NAMES = {
     "coil": "coils?|coilstatus|discreteoutputs?|0x+",
     "discrete": "discrete|discreteinputs?|inputstatus|di|1x+",
 }
+_HEADINGS = {
+    "holding": r"holding|halteregister|\b4x+\b",
+    "input": r"input.?reg|eingangsregister|\b3x+\b",
+    "coil": r"coils|coil.status",
+    "discrete": r"discrete|input.status",
+}
+_HEADING_FUNCTIONS = re.compile(
+    r"\b(?:fc|fun[ck](?:tions?)?(?:\W{0,2}codes?)?)\W{0,3}((?:(?:0x)?[0-9]{1,2}h?\b(?:[ ,/&]|or|and){0,4}){1,8})"
+)
 _RANGE = re.compile(r"(\w+) ?(?:[-~–]|\.\.) ?(\w+)")
 _NOTATION = re.compile(
     r"(?:0x(?P<hex>[0-9a-f]{1,8})|(?P<suffixed>[0-9a-f]{1,5}) ?h|(?:(?P<prefix>[134])x)?(?P<digits>[0-9]{1,9}))"
@@ -65,8 +74,10 @@ def resolve_addresses(table: ListTable) -> None:
         with table.findings.at(line):
             references[line] = _reference_of(table, row, has_prefixes, has_six_digits)
         row["table"] = None
-    _check_headings(table)
+    _check_headings(table, {line for line, name in tables.items() if not name})
     base = table.options.get("base") or _infer_base(table, references.values())
+    if base == "1":
+        _check_single_radix(table, references.values())
     if base != MODICON:
         _check_radix(table, references.values())
     for line in sorted(references.keys() & tables.keys()):
@@ -77,20 +88,35 @@ def resolve_addresses(table: ListTable) -> None:
 def _strip_fractions(table: ListTable) -> None:
     """In a list without Booleans, a `.0` after every address is a number format rather than bit 0."""
     has_booleans = any(re.match("(?i)bool|bit$|binary|digital", cell) for cell in table.cells("type"))
-    if not has_booleans and all((row.get("address") or "").endswith(".0") for row in table.rows.values()):
+    if not has_booleans and all(re.search(r"\.00?$", row.get("address") or "") for row in table.rows.values()):
         for row in table.rows.values():
-            row["address"] = row["address"][:-2] or "0"
+            row["address"] = row["address"].rpartition(".")[0] or "0"
 
 
-def _check_headings(table: ListTable) -> None:
-    """The option `table` must not override a heading such as `Input registers`."""
-    if "table" not in table.options or table.titles.keys() & {"table", "function"}:
+def _check_headings(table: ListTable, undeclared: set[int]) -> None:
+    """On the lines that declare no table, the option must not override a heading such as `Input registers`."""
+    if "table" not in table.options:
         return
-    for line, heading in table.headings.items():
-        names = re.findall("holding|input(?=.?reg)|coil(?=s)|discrete", heading.lower())
-        if names and table.options["table"] not in names:
-            hint = "add a column `table`, or omit the section with `skip`"
-            table.findings.refuse("the heading names another table than the option `table`", hint, line)
+    conflict = 0  # the line of the current heading, if it contradicts the option
+    for line in sorted(table.headings.keys() | undeclared):
+        if names := _tables_in_heading(table.headings.get(line, "").lower()):
+            conflict = 0 if table.options["table"] in names else line
+        elif conflict and line in undeclared:
+            hint = "correct the option, add a column `table`, or omit the section with `skip`"
+            table.findings.refuse("the heading names another table than the option `table`", hint, conflict)
+
+
+def _tables_in_heading(heading: str) -> set[str]:
+    codes = _function_codes(" ".join(_HEADING_FUNCTIONS.findall(heading)))
+    names = {name for name, pattern in _HEADINGS.items() if re.search(pattern, heading)}
+    return names | {name for code, name in _BY_FUNCTION.items() if code in codes}
+
+
+def _check_single_radix(table: ListTable, references: Collection[_Reference]) -> None:
+    """Vendors often count decimal register numbers from 1, but hexadecimal addresses from 0."""
+    if {reference.is_hex for reference in references} == {True, False}:
+        message = "`base=1` could apply to all addresses or only to the decimal ones"
+        table.findings.refuse(message, "write all addresses in decimal, or all in hexadecimal")
 
 
 def _is_write_only(row: Row) -> bool:

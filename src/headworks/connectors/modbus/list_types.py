@@ -80,6 +80,9 @@ def _name_type(table: ListTable, row: Row, mappings: Mapping[str, re.Match[str]]
     text = written = (row.get("type") or "").lower()
     if (mapping := mappings.get(written)) and (written or row["table"] not in BIT_TABLES):
         text = mapping["type"]
+        if mapping["scale"] and row["scale"] != 1:
+            hint = "both are applied; remove one if they describe the same scale"
+            table.findings.warn(f"the type `{written[:40]}` has a factor, and some of its rows have a scale", hint)
         row["scale"] = plain_cell(Decimal(str(row["scale"])) * Decimal(mapping["scale"] or 1))
     row["order"] = _order(table, row.get("order") or "")
     word = re.sub(r"[\s_()-]", "", text)
