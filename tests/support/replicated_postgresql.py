@@ -64,6 +64,12 @@ def primary(node: Site) -> str:
     return next(item.node for item in read_definitions(node.home)["db"].members if item.ports["port"] == int(port))
 
 
+def on_member(node: Site, name: str, sql: str) -> list[str]:
+    """Query one member through its own port."""
+    port = next(item.ports["port"] for item in read_definitions(node.home)["db"].members if item.node == name)
+    return query(node, sql, f"dbname=postgres port={port} target_session_attrs=any")
+
+
 def await_sync(node: Site) -> None:
     wait_for(lambda: len(health(Client(node.home), "db").synced) == 3, "all members", timeout_s=SLOW_S)
 
