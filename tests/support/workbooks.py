@@ -6,9 +6,10 @@ import io
 import zipfile
 
 STRINGS = '<sst><si><r><t>10</t></r><r><rPr><vertAlign val="superscript"/></rPr><t>2</t></r></si></sst>'
-STYLES = (  # style 1 is a date, 2 is `0.00`, and 3 has a custom format
-    "<styleSheet><numFmts><numFmt numFmtId='164' formatCode='{}'/></numFmts><cellXfs>"
-    '<xf numFmtId="0"/><xf numFmtId="16"/><xf numFmtId="2"/><xf numFmtId="164"/></cellXfs></styleSheet>'
+STYLES = (  # style 1 is a date, 2 is `0.00`, 3 has a custom format, and 4 is struck through
+    "<styleSheet><numFmts><numFmt numFmtId='164' formatCode='{}'/></numFmts>"
+    '<fonts><font><strike val="0"/></font><font><strike/></font></fonts><cellXfs>'
+    '<xf numFmtId="0"/><xf numFmtId="16"/><xf numFmtId="2"/><xf numFmtId="164"/><xf fontId="1"/></cellXfs></styleSheet>'
 )
 
 

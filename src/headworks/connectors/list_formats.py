@@ -34,6 +34,9 @@ class ListTable:
     findings: Findings
     decimal_marks: str = ".,"  # the separators that are still possible
     headings: dict[int, str] = field(default_factory=dict)  # by line
+    sheet_name: str = ""
+    written_titles: dict[str, str] = field(default_factory=dict)  # by setting, with their punctuation
+    descriptions: dict[int, dict[str, str]] = field(default_factory=dict)  # the free text, by line and title
 
     def cells(self, setting: str) -> list[str]:
         """The non-empty cells of a column."""

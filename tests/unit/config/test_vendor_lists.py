@@ -46,6 +46,8 @@ def errors(*arguments: Any, **options: Any) -> str:
 
 
 CLEAR = [
+    (f"{PLAIN},Resolution\na,400001,U16,0.1\nb,400002,Float,1", "holding 0 uint16 * 0.1; holding 1 float32"),
+    (f"{PLAIN},Table\na,0,Bool,Input\nb,1,S16,Input", "input 0 uint16; input 1 int16"),
     (
         f"{PLAIN},Format\na,400001,U16,FIX2\nb,400002,S16,TEMP\nc,400003,U16,ENUM",
         "holding 0 uint16 * 0.01; holding 1 int16 * 0.1; holding 2 uint16",
@@ -77,6 +79,10 @@ CLEAR = [
     (KEPWARE + "a,40101,Short,1,Linear,0,10,1,2,1", "holding 100 int16 * -0.1 -1"),
 ]
 AMBIGUOUS = [  # the list, a part of the error, the options that resolve it, and the result
+    (f"{PLAIN},Resolution\na,400001,Single,0.1", "its precision", "map=resolution:other", "holding 0 float32"),
+    (f"{PLAIN},Resolution\na,400001,Float,0.1", "its precision", "map=resolution:scale", "holding 0 float32 * 0.1"),
+    (f"{PLAIN},Scale (÷)\na,400001,U16,0.1", "divisors", "map=scale:divisor", "holding 0 uint16 * 10"),
+    (f"{PLAIN},Slave (hex)\na,400001,U16,1A", "`unit_id`", "map=slave_hex:unit_id", "holding 0 uint16 unit=26"),
     (f"{PLAIN},Unit\na,400001,U16,°C x10", "or a divisor", "unit_numbers=divisor", "holding 0 uint16 * 0.1"),
     (f"{PLAIN},Unit\na,400001,U16,Wx10", "or a divisor", "unit_numbers=scale", "holding 0 uint16 * 10"),
     (f"{PLAIN},Unit\na,400001,U16,4-20mA", "not understood", "unit_numbers=text", "holding 0 uint16"),
@@ -143,6 +149,10 @@ def test_ambiguous_lists_need_an_option(
         (f"{PLAIN}\na,0x64,U16\nb,101,U16", "table=holding&base=1", "only to the decimal"),
         (f"{PLAIN},Unit\na,400001,U16,LSB = 0.1 V", "", "not understood"),
         (f"{PLAIN},Unit,Scale\na,400001,U16,V/10,0.01", "", "different scales"),
+        (f"{PLAIN}\na,101-100,U32", "table=holding&base=0", "descending"),
+        ("Name,Reg (hex),Type\na,10,U16", "table=input&base=0&map=reg_hex:address", "map=reg_hex:hex_address"),
+        (f"{PLAIN},Table\na,0,Bool,Input\nb,2,U16,Input register", "", "could be a discrete input"),
+        (f'{PLAIN},Unit\na,0,U16,0.1V\nb,1,U16,〃\nc,2,U16,""""', "table=input", "ditto mark (lines 3-4"),
         (PLAIN, "map=name:nome", "not a valid mapping"),
         (PLAIN, "base=2", "must be one of"),
     ],
@@ -204,6 +214,47 @@ def test_empty_cells_can_repeat_the_value_above(tmp_path: Path) -> None:
     assert load(tmp_path, hosts, "blanks=above", HOSTS)[0][1]["unit_id"] == "2"
 
 
+def test_a_port_in_the_host_cell_is_not_a_blank(tmp_path: Path) -> None:
+    content = "Name,IP,Port\na,one,503\nb,two:504,"
+    assert load(tmp_path, content, stage=HOSTS) == (load(tmp_path, content, "blanks=above", HOSTS)[0], "")
+
+
+@pytest.mark.parametrize(("cell", "expected"), [("10", "16"), ("0A", "10"), ("0x10", "16")])
+def test_unit_ids_under_a_hexadecimal_title(tmp_path: Path, cell: str, expected: str) -> None:
+    content = f"Name,IP,Slave ID (hex)\na,one,{cell}"
+    assert "map=slave_id_hex:unit_id" in errors(tmp_path, content, stage=HOSTS)
+    assert load(tmp_path, content, "map=slave_id_hex:unit_id", HOSTS)[0][0]["unit_id"] == expected
+
+
+def test_host_columns_about_decoding_get_a_warning(tmp_path: Path) -> None:
+    content = "Name,IP,Word order,Multiplier\na,one,CDAB,40"
+    rows, warnings = load(tmp_path, content, stage=HOSTS, version=1)
+    assert warnings.count("is not applied") == 2
+    assert load(tmp_path, content, "map=word_order:other,multiplier:other", HOSTS) == (rows, "")
+
+
+def test_the_sheet_name_must_match_the_table(tmp_path: Path) -> None:
+    content = workbook(**{"Input registers": sheet_xml(f"{PLAIN}\na,0,U16")})
+    assert "`Input registers` names another table" in errors(tmp_path, content, "table=holding")
+    assert registers(tmp_path, content, "table=input") == "input 0 uint16"
+
+
+@pytest.mark.parametrize("cells", ["Voltage (0.1 V),,", "Temp x10,,", "a,tenths of °C,", "a,V,Voltage in 0.1 V"])
+def test_scales_in_free_text_get_a_warning(tmp_path: Path, cells: str) -> None:
+    content = f"Register,Type,Name,Unit,Description\n400001,U16,{cells}\n400002,U16,Aux 10,l/100km,0x10 since 2.0.1"
+    rows, warnings = load(tmp_path, content)
+    assert "is not scaled (line 2 " in warnings
+    assert len(warnings.splitlines()) == 1
+    assert load(tmp_path, content, "unit_numbers=text") == (rows, "")
+    assert not load(tmp_path, content, "types=u16:uint16*0.1")[1]
+
+
+def test_a_type_factor_and_a_scale_both_apply_with_a_warning(tmp_path: Path) -> None:
+    (row,), warnings = load(tmp_path, f"{PLAIN},Scale\na,400001,Temp,0.5", "types=temp:int16*0.1")
+    assert row["register"] == "holding 0 int16 * 0.05"
+    assert "`temp` has a factor" in warnings
+
+
 def test_one_cell_settles_the_decimal_separator(tmp_path: Path) -> None:
     content = "Name;Register;Type;Multiplier;Offset\na;400001;U16;1,125;-0,5"
     assert registers(tmp_path, content) == "holding 0 uint16 * 1.125 -0.5"
@@ -232,6 +283,7 @@ def test_other_protocols_share_the_titles(tmp_path: Path) -> None:
         (NATIVE + "offset\nv,input,0x64,int16,100", "input 0x64 int16 +100", "could hold addresses"),
         (NATIVE + "scale\nv,input,1,int16,-1", "input 1 int16 * -1", "powers of ten"),
         (NATIVE + "scale\nv,input,1,int16,0", "input 1 int16 * 0", "a scale of 0"),
+        (NATIVE + "scale (÷)\nv,input,1,int16,10", "input 1 int16 * 10", "map=scale:divisor"),
         (NATIVE + "gain\nv,input,1,int16,10", "input 1 int16", "map=gain:divisor"),
     ],
 )
@@ -249,7 +301,7 @@ def test_version_1_warns_only_of_a_different_reading(tmp_path: Path) -> None:
     assert "`register: input 1 int16` becomes `register: input 1 int16 * 10`" in warnings
 
 
-@pytest.mark.parametrize(("title", "setting"), [("modbus_id", "unit_id"), ("tcp_port", "port")])
+@pytest.mark.parametrize(("title", "setting"), [("modbus_id", "unit_id"), ("drop", "unit_id"), ("tcp_port", "port")])
 def test_host_columns_that_resemble_settings_need_a_mapping(tmp_path: Path, title: str, setting: str) -> None:
     content = f"name,host,{title}\nm1,gateway,7"
     mapping = f"map={title}:{setting}"
@@ -292,10 +344,12 @@ def test_workbooks_have_formulas_merged_cells_and_sheets(tmp_path: Path) -> None
         (with_scale('<c t="e"><v>#REF!</v></c>'), "#REF! (row 2"),
         (with_scale("<c><f>1/10</f><v/></c>"), "#CALC!"),
         (with_scale('<c s="1"><v>46032</v></c>'), "is a date"),
+        (with_scale('<c s="4"><v>12</v></c>'), "struck-through text (row 2"),
+        (with_scale('<c t="inlineStr"><is><r><rPr><strike/></rPr><t>1</t></r><r><t>4</t></r></is></c>'), "struck"),
         (with_scale("1", "A1:A9999999"), "more than 2,000,000 cells"),
         ('<!DOCTYPE a [<!ENTITY b "c">]>' + with_scale("1"), "not a valid XLSX"),
     ],
-    ids=["error", "uncalculated", "date", "huge", "entity"],
+    ids=["error", "uncalculated", "date", "struck cell", "struck part", "huge", "entity"],
 )
 def test_invalid_workbooks_are_rejected(tmp_path: Path, xml: str, message: str) -> None:
     assert message in errors(tmp_path, workbook(A=xml))

@@ -14,6 +14,7 @@ from typing import IO, NamedTuple
 
 from headworks.errors import Refused
 
+STRUCK = "\u0336"  # the combining stroke, which follows struck-through text of a workbook
 DELIMITERS = ";\t|,"
 SAMPLE_ROWS = 1000
 LINE_CHARACTERS_MAX = 500_000

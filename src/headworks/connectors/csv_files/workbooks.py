@@ -16,7 +16,7 @@ from datetime import datetime
 from xml.etree.ElementTree import Element, TreeBuilder
 from xml.parsers import expat
 
-from headworks.connectors.csv_files.layout import CsvRow
+from headworks.connectors.csv_files.layout import STRUCK, CsvRow
 from headworks.connectors.csv_files.number_formats import BUILT_IN, displayed
 from headworks.errors import Refused
 
@@ -67,13 +67,16 @@ class _Workbook:
         self._paths: dict[str, str] = {}
         self._strings: list[str] = []
         self._formats: dict[int, str] = {}
+        self._struck_styles: set[int] = set()
         for relation in self._parse("xl/_rels/workbook.xml.rels"):
             path = posixpath.normpath(posixpath.join("/xl", relation.attrib["Target"])).lstrip("/")
             self._paths[relation.attrib["Id"]] = path
             if relation.attrib["Type"].endswith("/sharedStrings"):
                 self._strings = [_rich_text(item) for item in self._parse(path)]
             elif relation.attrib["Type"].endswith("/styles"):
-                self._formats = dict(enumerate(_number_formats(self._parse(path))))
+                styles = self._parse(path)
+                self._formats = dict(enumerate(_number_formats(styles)))
+                self._struck_styles = _struck_styles(styles)
 
     def sheets(self, selected: str | None) -> dict[str, list[CsvRow]]:
         sheets = {sheet.attrib["name"]: sheet for sheet in self._root.iterfind("sheets/sheet")}
@@ -114,7 +117,8 @@ class _Workbook:
             column = 0
             for cell in row.findall("c"):
                 column = _position(cell.attrib["r"])[1] if "r" in cell.attrib else column + 1
-                self._put(grid, line, column, self._text(cell))
+                is_struck = int(cell.get("s", 0)) in self._struck_styles
+                self._put(grid, line, column, _marked(self._text(cell), is_struck))
         for merged in sheet.iterfind("mergeCells/mergeCell"):  # a merged cell applies to each of its rows
             first, _, last = merged.attrib["ref"].partition(":")
             top, column = _position(first)
@@ -156,12 +160,26 @@ def _number_formats(styles: Element) -> Iterator[str]:
         yield codes.get(int(style.get("numFmtId", 0)), "")
 
 
+def _struck_styles(styles: Element) -> set[int]:
+    fonts = {index for index, font in enumerate(styles.iterfind("fonts/font")) if _is_on(font.find("strike"))}
+    return {index for index, style in enumerate(styles.iterfind("cellXfs/xf")) if int(style.get("fontId", 0)) in fonts}
+
+
+def _is_on(flag: Element | None) -> bool:
+    return flag is not None and flag.get("val", "1") in ("1", "true")
+
+
+def _marked(text: str, is_struck: bool) -> str:
+    return text + STRUCK if is_struck and text.strip() else text
+
+
 def _rich_text(item: Element) -> str:
     """A superscript gets a caret, so that 10 squared does not become 102."""
     parts = [item.findtext("t", "")]
     for run in item.findall("r"):
         is_raised = run.find("rPr/vertAlign[@val='superscript']") is not None
-        parts.append(("^" if is_raised else "") + run.findtext("t", ""))
+        text = _marked(run.findtext("t", ""), _is_on(run.find("rPr/strike")))
+        parts.append(("^" if is_raised else "") + text)
     return "".join(parts).replace("_x000D_", "")
 
 

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from headworks.connectors.csv_files.columns import Column, resolve_types
-from headworks.connectors.csv_files.layout import CsvRow
+from headworks.connectors.csv_files.layout import STRUCK, CsvRow
 from headworks.connectors.csv_files.tables import csv_options, with_address_options
 from headworks.connectors.device_lists import TAGS_MAX, Row, plain_cell
 from headworks.connectors.list_files.findings import Finding, Findings
 from headworks.connectors.list_files.names import resolve_names
-from headworks.connectors.list_files.scaling import resolve_scaling
+from headworks.connectors.list_files.scale_mentions import check_scale_mentions, is_free_text
+from headworks.connectors.list_files.scaling import check_resolutions, resolve_scaling
 from headworks.connectors.list_files.sheets import CELL_CHARS_MAX, Sheet, read_sheet
-from headworks.connectors.list_files.titles import Vocabulary, normal_title
+from headworks.connectors.list_files.titles import Vocabulary, is_hex_title, normal_title
 from headworks.connectors.list_formats import ListFormat, ListTable, TagsFormat
 from headworks.errors import Refused
 from headworks.model.stages import Address
@@ -26,6 +27,8 @@ _RESERVED = re.compile(r"\W*(reserved|reserviert|spare|unused|not used)[\W\d]*",
 _INTEGERS = ("port", "unit_id", "function", "count", "bit")  # pandas writes 502.0 if the column has an empty cell
 _DEFAULTED = ("port", "unit_id", "table", "function", "order")  # an empty cell could also mean "as above"
 _DATE = re.compile(r"\d{4}-\d\d-\d\d(T[\d:]+)?")
+_DITTO = re.compile(r"""[- ]*(["〃“”„″↑]|''|,,|ditt?o|dto\.?|(same )?as above|同上)[- ]*""", re.IGNORECASE)
+_HOST_WITH_PORT = re.compile(r"([^:]+|\[.+\]):\d+")
 _SKIP_HINT = "correct it, or omit rows with an option such as `skip=7,20-25`"
 
 
@@ -37,6 +40,9 @@ def read_list(content: bytes, address: Address, list_format: ListFormat, finding
             if "scale" in list_format.columns:
                 resolve_scaling(table)
             list_format.normalize(table)
+            if "scale" in list_format.columns:
+                check_resolutions(table)
+                check_scale_mentions(table)
             if not table.is_native:
                 _drop_repeated(table)
             resolve_names(table, list_format)
@@ -71,12 +77,17 @@ def _read_table(content: bytes, address: Address, list_format: ListFormat, findi
     mapped = set(vocabulary.mapped.values())
     table = ListTable({}, titles, others, mapped, is_native, address.options, sheet.delimiter, findings)
     table.headings = _headings(sheet, address.options)
+    table.sheet_name = sheet.name
+    table.written_titles = {setting: sheet.header[positions[title]] for setting, title in titles.items()}
+    free_text = [title for title in others if is_free_text(title) and title not in vocabulary.mapped]
     above = {setting: _cells_above(sheet, positions[titles[setting]]) for setting in _DEFAULTED if setting in titles}
     for row in rows:
         with findings.at(row.line):
             cells = {setting: row.cells[positions[title]] for setting, title in titles.items()}
             if not _is_filler(table, list_format, row, cells) and not _has_error_values(table, row.line, cells):
                 _fill_blanks(table, row.line, cells, above)
+                _check_struck(row.cells if list_format.keeps_other_columns else cells.values())
+                table.descriptions[row.line] = {title: row.cells[positions[title]] for title in free_text}
                 table.rows[row.line] = _settings(table, list_format, cells, required)
     if len(table.rows) > TAGS_MAX:
         raise Refused(f"it has more than {TAGS_MAX:,} rows", hint="use several stages")
@@ -109,7 +120,7 @@ def _cells_above(sheet: Sheet, index: int) -> dict[int, str]:
 
 def _fill_blanks(table: ListTable, line: int, cells: dict[str, str], above: Mapping[str, Mapping[int, str]]) -> None:
     for setting, values in above.items():
-        if line not in values:
+        if line not in values or (setting == "port" and _HOST_WITH_PORT.fullmatch(cells.get("host", ""))):
             continue
         title = table.titles[setting]
         is_documented = table.is_native and title == setting and setting != "table"
@@ -197,6 +208,17 @@ def _has_error_values(table: ListTable, line: int, cells: Mapping[str, str]) -> 
     return bool(errors)
 
 
+def _check_struck(cells: Iterable[str]) -> None:
+    if any(STRUCK in cell for cell in cells):
+        raise Refused("the row has struck-through text", hint=_SKIP_HINT)
+
+
+def _from_hex(title: str, cell: str) -> str:
+    if not (match := re.fullmatch("(?:0x)?([0-9a-f]{1,4})h?", cell.lower())):
+        raise Refused(f"`{title}` is not a hexadecimal number", hint=_SKIP_HINT)
+    return str(int(match[1], 16))
+
+
 def _settings(
     table: ListTable, list_format: ListFormat, cells: Mapping[str, str], required: Sequence[Sequence[str]]
 ) -> Row:
@@ -204,6 +226,9 @@ def _settings(
         if setting != "name" and _DATE.fullmatch(cell):
             hint = "a spreadsheet turns entries such as 1/10 into dates; format the column as text, and retype them"
             raise Refused(f"`{table.titles[setting]}` is a date", hint=hint)
+        if _DITTO.fullmatch(cell):
+            hint = "repeat the value above it" + (", or write `in` for inches" if setting == "unit" else "")
+            raise Refused(f"`{table.titles[setting]}` has a ditto mark", hint=hint)
     row: Row = {setting: _unquoted(cell) or None for setting, cell in cells.items()}
     row |= {name: re.sub(r"\.00?$", "", row[name]) for name in _INTEGERS if row.get(name)}
     row["name"] = single_spaced(row["name"] or "")
@@ -211,6 +236,9 @@ def _settings(
         row |= {
             name: None for name, cell in cells.items() if name not in ("name", "null") and _PLACEHOLDER.fullmatch(cell)
         }
+    for setting in ("unit_id", "port", "count", "bit"):
+        if row.get(setting) and is_hex_title(table.titles[setting]):
+            row[setting] = _from_hex(table.titles[setting], row[setting])
     may_be_unnamed = not list_format.keeps_other_columns and not table.is_native
     for names in required:
         if not any(map(row.get, names)) and not (may_be_unnamed and "name" in names):

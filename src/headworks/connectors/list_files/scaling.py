@@ -42,6 +42,7 @@ SCALING_LOOKALIKES = (
 _OPERATION = re.compile(
     r"(?:(?P<divide>1? ?[/÷])|(?P<multiply>[*x\u00d7])|(?P<power>10\^))? ?(?P<number>.*)", re.I | re.S
 )
+_FLOAT_TYPE = re.compile("float|real|double|f32|f64", re.IGNORECASE)
 _UNSCALED_FORMAT = re.compile("RAW|ENUM|TAGLIST|DT|TM|DURATION|DAUER|FW|HW|REV|IP4|UTF-?8|FUN[CK]TION_SEC")
 
 
@@ -57,6 +58,16 @@ def resolve_scaling(table: ListTable) -> None:
         row.update(scale=plain_cell(scale), offset=plain_cell(offset))
 
 
+def check_resolutions(table: ListTable) -> None:
+    """The resolution of a float is usually its precision. This runs after `normalize`, which resolves the types."""
+    if table.titles.get("scale") != "resolution" or "scale" in table.mapped:
+        return
+    for line, row in table.rows.items():
+        if row["scale"] != 1 and _FLOAT_TYPE.match(row.get("type") or ""):
+            hint = "clear these cells, or add `map=resolution:scale` (all rows) or `map=resolution:other` (none)"
+            table.findings.refuse("the `resolution` of a float could be its scale or only its precision", hint, line)
+
+
 def _decimal_marks(table: ListTable) -> str:
     """A cell such as `0,1` settles what `1,125` means."""
     cells = {cell for column in (*SCALING_COLUMNS, "offset") for cell in table.cells(column)}
@@ -70,7 +81,8 @@ def _decimal_marks(table: ListTable) -> str:
 
 def _check_meaning(table: ListTable) -> None:
     title = table.titles.get("scale")
-    if title in (None, "multiplier", "resolution") or "scale" in table.mapped:
+    has_operator = bool(re.search("[÷/^%]", table.written_titles.get("scale", "")))
+    if "scale" in table.mapped or (title in (None, "multiplier", "resolution") and not has_operator):
         return
     factors = []
     has_times_ten = False  # `x10` can also describe the raw value
@@ -84,7 +96,8 @@ def _check_meaning(table: ListTable) -> None:
     could_be_exponents = min(factors) <= 0 and all(factor == int(factor) for factor in factors)
     is_mostly_large = 2 * sum(abs(factor) > 1 for factor in factors) >= len(factors)
     is_documented = table.is_native and title in ("scale", "factor")
-    if could_be_exponents or has_times_ten or title == "gain" or (is_mostly_large and not is_documented):
+    is_vague = has_operator or title == "gain"
+    if could_be_exponents or has_times_ten or is_vague or (is_mostly_large and not is_documented):
         hint = f"add `map={title}:scale` to multiply, `map={title}:divisor` or `map={title}:exponent`"
         table.findings.refuse(f"the column `{title}` could hold multipliers, divisors or powers of ten", hint)
 
@@ -126,7 +139,7 @@ def _scaling(table: ListTable, line: int, row: Row) -> tuple[Decimal, Decimal]:
 def _from_factors(table: ListTable, row: Row) -> set[Decimal]:
     cells = {column: row[column] for column in _FACTORS if row.get(column)}
     if "decimals" in cells and "decimals" not in table.mapped:
-        is_fractional = re.match("(?i)float|real|double|f32|f64", row.get("type") or "")
+        is_fractional = _FLOAT_TYPE.match(row.get("type") or "")
         if cells.pop("decimals") != "0" and not cells and not is_fractional:
             title = table.titles["decimals"]
             hint = f"add `map={title}:decimals` to read 2301 with 1 decimal as 230.1, or `map={title}:other`"

@@ -32,6 +32,7 @@ class Sheet(NamedTuple):
     rows: list[CsvRow]
     delimiter: str
     preamble: list[CsvRow]  # the rows before `rows`, without the header
+    name: str  # empty for CSV
 
 
 def read_sheet(content: bytes, address: Address, known: Collection[str]) -> Sheet:
@@ -39,8 +40,9 @@ def read_sheet(content: bytes, address: Address, known: Collection[str]) -> Shee
     options = csv_options(address.options)
     if address.kind == WORKBOOK:
         delimiter = ""
-        rows = _workbook_rows(content, address.options.get("sheet"), options, known)
+        name, rows = _workbook_rows(content, address.options.get("sheet"), options, known)
     else:
+        name = ""
         delimiter, rows = _csv_rows(content, options, known)
     if len(rows) > ROWS_MAX:
         raise Refused(f"it has more than {TAGS_MAX:,} rows", hint="use several stages")
@@ -61,7 +63,7 @@ def read_sheet(content: bytes, address: Address, known: Collection[str]) -> Shee
     if delimiter and not options.columns and all(len(row.cells) == len(header.cells) for row in rows):
         rows = [CsvRow(line, cells[: len(titles)]) for line, cells in rows]  # drops notes beside the table
         rows = [row for row in rows if any(map(str.strip, row.cells))]
-    return Sheet([" ".join(title.split()) for title in titles], rows, delimiter, preamble)
+    return Sheet([" ".join(title.split()) for title in titles], rows, delimiter, preamble, name)
 
 
 def _csv_rows(content: bytes, options: CsvOptions, known: Collection[str]) -> tuple[str, list[CsvRow]]:
@@ -80,7 +82,9 @@ def _csv_rows(content: bytes, options: CsvOptions, known: Collection[str]) -> tu
     return delimiter, list(islice(read_rows(text, delimiter, options.last_line), ROWS_MAX + 1))
 
 
-def _workbook_rows(content: bytes, name: str | None, options: CsvOptions, known: Collection[str]) -> list[CsvRow]:
+def _workbook_rows(
+    content: bytes, name: str | None, options: CsvOptions, known: Collection[str]
+) -> tuple[str, list[CsvRow]]:
     from headworks.connectors.csv_files.workbooks import read_workbook
 
     workbook = read_workbook(content, name, options.decimal or ".")
@@ -89,7 +93,7 @@ def _workbook_rows(content: bytes, name: str | None, options: CsvOptions, known:
     if len(candidates) > 1:
         message = f"the list could be on any of the sheets {', '.join(candidates)[:500]}"
         raise Refused(message, hint=f"select one, as in `sheet={candidates[0][:80]}`")
-    return sheets[candidates[0]] if candidates else []
+    return (candidates[0], sheets[candidates[0]]) if candidates else ("", [])
 
 
 def _find_header(rows: Iterable[CsvRow], options: CsvOptions, known: Collection[str]) -> tuple[int, CsvRow | None]:

@@ -28,11 +28,19 @@ _TAG_TITLES = {
 _FIRST_TITLE_WINS = ("name", "unit", "host", "node")  # for other settings, two candidates are an error
 _VAGUE_TITLES = ("type", "typ", "kind", "area")
 _PORT = Lookalike(r"(^|_|tcp|ip|modbus)port", ("port",), cells=r"\d+|#.*")
+_DECODING = re.compile(
+    r"(byte|word)_?order|swap|endian|multipl|divis|scal(e|ing)|(^|_)(fa[ck]tor|gain|ratio)$|^offset$"
+)
 
 
 def normal_title(title: str) -> str:
     """`Unit ID` becomes `unit_id`."""
     return re.sub(r"\W+", "_", unicodedata.normalize("NFC", title).lower()).strip("_")[:63] or "column"
+
+
+def is_hex_title(title: str) -> bool:
+    """Whether a title such as `slave_id_hex` declares hexadecimal cells."""
+    return bool(re.search("hex|_(h|0x)$", title)) and not re.search("(^|_)de[cz]", title)
 
 
 def title_key(title: str) -> str:
@@ -45,6 +53,7 @@ class Vocabulary:
 
     def __init__(self, list_format: ListFormat, mapping: str) -> None:
         self._contents = list_format.contents
+        self._is_hosts = isinstance(list_format, HostsFormat)
         self._keeps_other_columns = list_format.keeps_other_columns
         self._lookalikes = list(list_format.lookalikes)
         settings = [name for name in (*list_format.columns, *list_format.titles) if name != "description"]
@@ -53,7 +62,7 @@ class Vocabulary:
             self._lookalikes += SCALING_LOOKALIKES
         if "port" in settings:
             self._lookalikes.append(_PORT)
-        shared = _HOST_TITLES if isinstance(list_format, HostsFormat) else _TAG_TITLES | SCALING_TITLES
+        shared = _HOST_TITLES if self._is_hosts else _TAG_TITLES | SCALING_TITLES
         self._keys = {
             name: title_key(f"{name} {shared.get(name, '')} {list_format.titles.get(name, '')}").split()
             for name in settings
@@ -94,6 +103,9 @@ class Vocabulary:
                 findings.refuse(message, f"add `map={first}:{setting}` or `map={others[0]}:{setting}`")
         for title in free:
             self._check_lookalikes(title, columns[title], assigned, findings)
+            if self._is_hosts and columns[title] and _DECODING.search(title):
+                hint = f"set byte orders and scales in `tags` or `fields`; `map={title}:{OTHER}` confirms the field"
+                findings.warn(f"the column `{title}` becomes a field, and is not applied to the values", hint)
         return assigned
 
     def _is_identified(self, setting: str, title: str, cells: Sequence[str]) -> bool:

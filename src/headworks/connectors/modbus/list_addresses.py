@@ -11,6 +11,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from headworks.connectors.device_lists import Row
+from headworks.connectors.list_files.titles import is_hex_title
 from headworks.connectors.list_formats import ListTable
 from headworks.errors import Refused
 
@@ -33,6 +34,7 @@ _HEADINGS = {
 _HEADING_FUNCTIONS = re.compile(
     r"\b(?:fc|fun[ck](?:tions?)?(?:\W{0,2}codes?)?)\W{0,3}((?:(?:0x)?[0-9]{1,2}h?\b(?:[ ,/&]|or|and){0,4}){1,8})"
 )
+_BOOLEAN = re.compile("bool|bit$|binary|digital", re.IGNORECASE)
 _RANGE = re.compile(r"(\w+) ?(?:[-~–]|\.\.) ?(\w+)")
 _NOTATION = re.compile(
     r"(?:0x(?P<hex>[0-9a-f]{1,8})|(?P<suffixed>[0-9a-f]{1,5}) ?h|(?:(?P<prefix>[134])x)?(?P<digits>[0-9]{1,9}))"
@@ -61,6 +63,7 @@ class _Reference(NamedTuple):
 def resolve_addresses(table: ListTable) -> None:
     """Set `table` and `address`, and `bit` and `span` where the address has them. A row with an error has no table."""
     _strip_fractions(table)
+    _check_inputs(table)
     has_prefixes = any(re.match("[134][xX]", cell) for cell in table.cells("address"))
     has_six_digits = any(re.match("[134][0-9]{5}", cell) for cell in table.cells("address"))
     references = {}
@@ -87,23 +90,38 @@ def resolve_addresses(table: ListTable) -> None:
 
 def _strip_fractions(table: ListTable) -> None:
     """In a list without Booleans, a `.0` after every address is a number format rather than bit 0."""
-    has_booleans = any(re.match("(?i)bool|bit$|binary|digital", cell) for cell in table.cells("type"))
+    has_booleans = any(_BOOLEAN.match(cell) for cell in table.cells("type"))
     if not has_booleans and all(re.search(r"\.00?$", row.get("address") or "") for row in table.rows.values()):
         for row in table.rows.values():
             row["address"] = row["address"].rpartition(".")[0] or "0"
+
+
+def _check_inputs(table: ListTable) -> None:
+    """Vendors also write `Input` for discrete inputs. It means registers if the list uses it for numbers too."""
+    inputs = {line: row for line, row in table.rows.items() if re.fullmatch("(?i)inputs?", row.get("table") or "")}
+    booleans = {line: row for line, row in inputs.items() if _BOOLEAN.match(row.get("type") or "")}
+    is_spelled_out = any(re.search(_HEADINGS["input"], cell.lower()) for cell in table.cells("table"))
+    if not is_spelled_out and (table.is_native or len(booleans) < len(inputs)):
+        return
+    for line, row in booleans.items():
+        if not (row.get("bit") or row.get("function") or "." in (row.get("address") or "")):
+            message = "a Boolean in the table `Input` could be a discrete input or an input register"
+            table.findings.refuse(message, "write `Discrete input` or `Input register`", line)
 
 
 def _check_headings(table: ListTable, undeclared: set[int]) -> None:
     """On the lines that declare no table, the option must not override a heading such as `Input registers`."""
     if "table" not in table.options:
         return
-    conflict = 0  # the line of the current heading, if it contradicts the option
-    for line in sorted(table.headings.keys() | undeclared):
-        if names := _tables_in_heading(table.headings.get(line, "").lower()):
-            conflict = 0 if table.options["table"] in names else line
-        elif conflict and line in undeclared:
+    headings = {0: table.sheet_name, **table.headings}
+    conflict = None  # the line of the current heading, if it contradicts the option
+    for line in sorted(headings.keys() | undeclared):
+        if names := _tables_in_heading(headings.get(line, "").lower()):
+            conflict = None if table.options["table"] in names else line
+        elif conflict is not None and line in undeclared:
+            subject = "the heading" if conflict else f"the sheet `{table.sheet_name[:80]}`"
             hint = "correct the option, add a column `table`, or omit the section with `skip`"
-            table.findings.refuse("the heading names another table than the option `table`", hint, conflict)
+            table.findings.refuse(f"{subject} names another table than the option `table`", hint, conflict)
 
 
 def _tables_in_heading(heading: str) -> set[str]:
@@ -168,6 +186,9 @@ def _reference_of(table: ListTable, row: Row, has_prefixes: bool, has_six_digits
     if not (match := _RANGE.fullmatch(row[column])):
         return parse(row[column])
     first, last = map(parse, match.groups())
+    if last.number < first.number:
+        hint = "write both addresses in full, the lower one first; if it holds the low word, use the order CDAB"
+        raise Refused("the range of addresses is descending", hint=hint)
     row["span"] = last.number - first.number + 1
     return first
 
@@ -216,7 +237,9 @@ def _check_radix(table: ListTable, references: Collection[_Reference]) -> None:
     is_padded = any(re.fullmatch("0[0-9]{3}", reference.text) for reference in plain)
     title = table.titles.get("address", "")
     is_stated = "address" in table.mapped or "dec" in title or "hex_address" in table.titles
-    if is_padded and not is_stated and any(reference.number > 9 for reference in plain):
+    if plain and is_hex_title(title):
+        table.findings.refuse(f"the column `{title}` has a hexadecimal title", f"use `map={title}:hex_address`")
+    elif is_padded and not is_stated and any(reference.number > 9 for reference in plain):
         hint = f"add `map={title}:hex_address`, or `map={title}:address` for decimal"
         table.findings.refuse(f"the column `{title}` could be hexadecimal or decimal", hint)
 

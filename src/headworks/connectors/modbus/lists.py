@@ -52,10 +52,11 @@ HOSTS = HostsFormat(
     titles={"unit_id": " ".join(_UNIT_ID_TITLES)},
     lookalikes=(
         Lookalike(
-            r"modbus|slave|unit|station|node|rtu|ad+r|(^|_|device|server|bus|mb|^u)id$",
+            r"modbus|slave|unit|station|node|drop|rtu|ad+r|(^|_|device|server|bus|mb|^u)id$",
             ("unit_id",),
             r"\d{1,3}(\.0)?|0x\w+|#.*",
         ),
+        Lookalike(r"(slave|unit|id|ad+r).*hex", ("unit_id",), r"(?i)[0-9a-f]{1,2}h?"),
     ),
     released_synonyms=dict.fromkeys(_UNIT_ID_TITLES, "unit_id") | {"ip": "host", "ip_address": "host"},
     is_list=is_list,
@@ -72,7 +73,7 @@ TAGS = TagsFormat(
     titles=_REGISTER_TITLES,
     contents={"table": r"(?i)(modbus_|read_)?(holding|input|coil|discrete)(.?(register|input))?s?"},
     lookalikes=(
-        Lookalike(r"slave|(modbus|device|station|server)_?id", ("unit_id",), r"\d{1,3}"),
+        Lookalike(r"slave|^drop|(modbus|device|station|server|unit)_?id", ("unit_id",), r"\d{1,3}|(0x)?\d[\dA-Fa-f]"),
         Lookalike(r"swap|endian|(byte|word)_?order", ("order",)),
         Lookalike(r"(^|_)(un)?sign(ed)?($|_)|mask", ()),
         Lookalike(r"fun[ck]|^fc", ("function", "table"), r"(0x)?0?[1-4]\b.*"),
