@@ -132,7 +132,8 @@ def test_a_faulty_driver_fails_only_that_device(outcome, warning):
     ("query", "cells", "problem"),
     [
         ("", {"drop": 2, "serial_no": 7}, ""),
-        ("", {"hall": 2, "station": "North"}, ""),
+        ("", {"station": "North"}, ""),
+        ("", {"chamber": 2}, "may hold"),
         ("?drop=1", {"drop_no": 2}, ""),
         ("", {"drop_no": 2}, "may hold"),
         ("", {"bus_address": "02"}, "may hold"),

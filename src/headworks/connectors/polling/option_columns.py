@@ -9,9 +9,6 @@ from headworks.connectors.device_lists import Row, further
 from headworks.connectors.polling.addresses import SERVER_COLUMNS
 from headworks.connectors.polling.driver import DriverOption
 
-_ADDRESS_WORDS = frozenset(("id", "no", "nr", "number", "addr", "address", "slave", "station", "node", "unit"))
-_ABBREVIATION_CHARS_MIN = 2
-
 
 def column_problems(
     options: Mapping[str, DriverOption], given: Collection[str], rows: Sequence[Row]
@@ -41,10 +38,6 @@ def _own_column_problems(name: str, option: DriverOption, rows: Sequence[Row]) -
 
 
 def _may_hold(column: str, option: str, rows: Sequence[Row]) -> bool:
-    words = column.split("_")
-    if option.replace("_", "") in "".join(words):
-        return True
-    if not any(str(row[column]).isdecimal() for row in rows):
-        return False
-    is_abbreviation = any(len(word) >= _ABBREVIATION_CHARS_MIN and option.startswith(word) for word in words)
-    return is_abbreviation or not _ADDRESS_WORDS.isdisjoint(words)
+    """Any column of integers may, because vendors and later versions of a driver choose other names."""
+    has_similar_title = option.replace("_", "") in column.replace("_", "")
+    return has_similar_title or any(str(row[column]).isdecimal() for row in rows)

@@ -18,7 +18,9 @@ class IllegalAddress(Refused):
 
 
 class ModbusLink(Protocol):
-    """Read-only access to the units of a line. It connects on demand, and discards late responses."""
+    """Read-only access to the units of a line. It connects on demand, and discards bytes between requests."""
+
+    drain_s: float  # the wait for late responses; 0 if transaction ids identify them
 
     async def read(self, device: Device, table: str, start: int, count: int) -> list[int]:
         """Raises Refused if the device rejects this request, and otherwise DeviceUnavailable or NoConnection."""

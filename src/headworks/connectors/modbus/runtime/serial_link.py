@@ -38,6 +38,7 @@ class SerialLink:
         self._path = device.path
         self._options = device.options
         self._timeout_s = device.timeout_s
+        self.drain_s = device.timeout_s
         self._thread = ThreadPoolExecutor(1, "serial")
         self._closed = threading.Event()
         self._client: Any = None
@@ -62,7 +63,7 @@ class SerialLink:
             return values_of(response, unit, table, count)
         except DeviceUnavailable:
             if response is None or not response.isError():
-                self._closed.wait(self._timeout_s)  # a late response would pass for the response to the next request
+                self._closed.wait(self.drain_s)  # a late response would pass for the response to the next request
             raise
 
     def _request(self, unit: int, table: str, start: int, count: int) -> Any:

@@ -35,7 +35,7 @@ class TcpLink:
         self._delay_s = device.options["delay"]
         self._connect_delay_s = device.options["connect_delay"]
         framing = FramerType(device.options["framing"] or "socket")
-        self._has_transaction_ids = framing == FramerType.SOCKET
+        self.drain_s = 0.0 if framing == FramerType.SOCKET else device.timeout_s
         self._framer = FRAMER_NAME_TO_CLASS[framing](DecodePDU(False))
         self._socket: socket.socket | None = None
         self._response: asyncio.Future[Any] | None = None
@@ -62,8 +62,8 @@ class TcpLink:
         try:
             response = await self._request(self._framer.buildFrame(request), device.timeout_s)
         except (TimeoutError, ModbusException) as error:
-            if not self._has_transaction_ids:  # a late response would pass for the response to the next request
-                await asyncio.sleep(self._timeout_s)
+            if self.drain_s:  # a late response would pass for the response to the next request
+                await asyncio.sleep(self.drain_s)
             self.close()
             raise DeviceUnavailable(f"no valid response from unit {unit} within {self._timeout_s:g}s") from error
         except OSError as error:

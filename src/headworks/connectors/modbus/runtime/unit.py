@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -15,7 +16,7 @@ from headworks.connectors.modbus.fields import (
     plan_requests,
 )
 from headworks.connectors.modbus.runtime.link import IllegalAddress, ModbusLink
-from headworks.connectors.polling.driver import Bad, Device, Result
+from headworks.connectors.polling.driver import Bad, Device, DeviceUnavailable, Result
 from headworks.errors import Refused, Unavailable
 
 
@@ -23,10 +24,17 @@ from headworks.errors import Refused, Unavailable
 class _Poll:
     link: ModbusLink
     device: Device
+    may_get_late_response: bool
     results: dict[str, Result] = field(default_factory=dict)
     responses: int = 0
 
     async def send(self, request: ReadRequest) -> list[int]:
+        """Without transaction ids, the first response after a timeout may belong to an earlier request."""
+        if self.may_get_late_response:
+            self.may_get_late_response = False
+            with suppress(Refused):
+                await self.send(request)
+            await asyncio.sleep(self.link.drain_s)
         return await self.link.read(self.device, request.table, request.start, request.end - request.start)
 
 
@@ -37,11 +45,17 @@ class ModbusUnit:
         self._decoders = {name: decoder_of(definition) for name, definition in fields.items()}
         self._requests = plan_requests(fields, count_max, gap_max)
         self._failed: ReadRequest | None = None  # it had no response in the previous poll
+        self._owes_response = False
 
     async def read(self, link: ModbusLink, device: Device) -> dict[str, Result]:
         """Raises DeviceUnavailable or NoConnection."""
-        poll = _Poll(link, device)
-        self._requests = await self._read_all(self._requests, poll)
+        poll = _Poll(link, device, may_get_late_response=self._owes_response and link.drain_s > 0)
+        try:
+            self._requests = await self._read_all(self._requests, poll)
+        except DeviceUnavailable:
+            self._owes_response = True
+            raise
+        self._owes_response = False
         return poll.results
 
     async def _read_all(self, requests: list[ReadRequest], poll: _Poll) -> list[ReadRequest]:
