@@ -1,6 +1,7 @@
 // A chart of several series, with zoom and a legend that shows the values under the cursor.
 
 import { Chart } from "./chart.js";
+import { drawSpans } from "./chart_spans.js";
 import { Fault, known } from "./connection.js";
 import { h, many, zone } from "./parts.js";
 import { patch } from "./patch.js";
@@ -54,9 +55,10 @@ export class SeriesChart extends Chart {
   /** `onchange` gets the chart after the user has zoomed or hidden a series. */
   constructor(view, onchange = () => {}, height = HEIGHT_PX) {
     super(view, { title: "Time series", format, height });
-    Object.assign(this, { series: [], thresholds: [], hidden: new Set(), zoom: null, bounds: null, interval_s: 0, onchange });
+    Object.assign(this, { series: [], thresholds: [], spans: [], hidden: new Set(), zoom: null, bounds: null, interval_s: 0, onchange });
     this.caption = h("figcaption", { class: "stack" });
-    this.node.replaceChildren(this.area, this.caption);
+    this.spanLayer = h("div", { class: "spans" });
+    this.node.replaceChildren(this.area, this.spanLayer, this.caption);
     this.node.kept = true;
     this.area.addEventListener("dblclick", () => this.setZoom(null));
   }
@@ -155,7 +157,7 @@ export class SeriesChart extends Chart {
         const number = given ?? index, colour = () => this.colour(`series-${number % COLOURS}`);
         return { stroke: colour, width: points.length > DENSE_POINTS ? 1 : 2, dash: DASHES[Math.floor(number / COLOURS)], show: !this.hidden.has(name), points: { size: 5, fill: colour, filter: (plot, column, all) => (all ? null : isolated(plot.data[column])) } };
       })],
-      hooks: { ...hooks, setSelect: [select] },
+      hooks: { ...hooks, draw: [...hooks.draw, (plot) => drawSpans(this.spanLayer, plot, this.spans)], setSelect: [select] },
     };
   }
 }

@@ -22,9 +22,10 @@ export const measured = (value, unit) => [reading(value), unit && h("small", {},
 export const historyLink = (topic, fields, key) => `#/topics/${encodeURIComponent(topic)}?${new URLSearchParams({
   chart: fields.map((field) => pathOf(field).replaceAll("%", "%25").replaceAll(",", "%2C")).join(), from: HISTORY_S, ...(key && { key: escapeGlob(key) }) })}`;
 
-/** Load a chart response. `selection` is as in `operations/charts/request.py`. A long scan takes several requests, until `isWanted` is false. */
+/** Load a chart response. `selection` is as in `operations/charts/request.py`. A long scan takes several requests, until `isWanted` is false.
+ *  `period_s` is a duration until now, or `{ since, until }`. */
 export async function loadTrend(view, topic, period_s, selection, isWanted = () => true) {
-  const request = JSON.stringify({ topic, history: true, last_s: period_s, selection });
+  const request = JSON.stringify({ topic, history: true, ...(typeof period_s === "number" ? { last_s: period_s } : period_s), selection });
   while (!view.over && isWanted()) {
     const result = await loadChart(request);
     if (result.series) return result;
@@ -52,9 +53,9 @@ export class TrendChart extends SeriesChart {
     super(view, undefined, height);
   }
 
-  /** `series` and `interval_s` are those of a chart response. */
-  show({ series, interval_s }, period_s, thresholds) {
-    Object.assign(this, { interval_s, thresholds, bounds: [now() - period_s, now()] });
+  /** `series` and `interval_s` are those of a chart response. `spans` are as in `chart_spans.js`, and the period ends at `until`. */
+  show({ series, interval_s }, period_s, thresholds, { spans = [], until = now() } = {}) {
+    Object.assign(this, { interval_s, thresholds, spans, bounds: [until - period_s, until] });
     this.update(series.map(({ name, buckets }) => ({ name, points: toPoints(buckets, interval_s) })));
     return this.node;
   }
