@@ -21,13 +21,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from headworks.stage.archives.file_names import DAY_MS
-from headworks.stage.archives.lineage import POSITIONS
-from headworks.stage.archives.merging import Merge
-from headworks.stage.archives.original_files import GROUP_RECORDS_MAX
-from headworks.stage.archives.parquet_columns import TIME
-from headworks.stage.archives.rewrite import Rewrite
-from headworks.stage.archives.storage import DirectoryStorage
+from headworks.history.files.file_names import DAY_MS
+from headworks.history.files.lineage import POSITIONS
+from headworks.history.files.merging import Merge
+from headworks.history.files.original_files import GROUP_RECORDS_MAX
+from headworks.history.files.parquet_columns import TIME
+from headworks.history.files.rewrite import Rewrite
+from headworks.history.files.storage import DirectoryStorage
 from support.debian_programs import unpacked
 from support.ports import free_port
 from support.waiting import wait_for

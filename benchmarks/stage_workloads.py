@@ -16,7 +16,7 @@ import psutil
 import psycopg
 import pyarrow.parquet as pq
 
-from headworks.stage.archives.original_files import RECORDS_MAX
+from headworks.history.files.original_files import RECORDS_MAX
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record

@@ -8,8 +8,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from headworks.errors import Error
+from headworks.model.positions import Position
 from headworks.stage.delivery import Delivery
-from headworks.stage.interface import Backlog, Batch, Ends, Position, Target
+from headworks.stage.interface import Backlog, Batch, Ends, Target
 from headworks.stage.transforms.transform import Transform, Unchanged
 from headworks.streams.log.record_batch import Record
 

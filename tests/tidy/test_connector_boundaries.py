@@ -36,7 +36,6 @@ OTHER_MEANINGS = {
 EXEMPT = ("recipes/", "cli/commands/init.py", "config/needed_extras.py")
 IMPORTERS = {
     "kafka": ("connectors/table.py", "connectors/lookups.py"),  # an address without a scheme is a topic
-    "parquet": ("stage/archives/bucket.py",),  # the S3 client reads its credentials from the address
 }
 _STRING_TESTS = ("startswith", "removeprefix", "get")
 

@@ -48,7 +48,7 @@ UNSYNCED = {
         "cli/remote/origins.py:changing", "host/portable_boot/__main__.py:main",
         "cli/topics/manage.py:repair_topic", "host/boot_process.py:__init__", "host/launcher.py:locked",
         "operations/releases/git_hooks.py:_push_lock",
-        "connectors/parquet/runtime/target.py:open", "stage/archives/rewrite.py:exclusive",
+        "connectors/parquet/runtime/target.py:open", "history/files/rewrite.py:exclusive",
         "connectors/parquet/runtime/slots.py:swap_claim",
         "streams/log/journal.py:_lock_directory", "streams/log/log.py:open", "*/redo_replay.py:recover",
         "operations/topics/migration.py:_paused",

@@ -58,6 +58,7 @@ ENTRY_POINTS = {
     "headworks/tools/cli/main.py": "the script of an older installation begins there",
     "headworks/unit/aio.py": "units import it",
     "headworks/unit/topics.py": "units import it",
+    "headworks/history/files/merging.py": "an archive stage starts it",
     "hwboot/collector.py": "boot starts it",
 }
 

@@ -102,7 +102,7 @@ class Connector(NamedTuple):
     preview: str = ""  # `module:function` that replaces `Previewable.newest`; see `stage.interface.Preview`
     recompute: str = ""  # `module:function` that returns the `RangeTarget` of a route; see `stage/recompute/`
     recompute_refusal: str = "messages are not sent again"  # the reason why there is no `recompute`
-    archive: str = ""  # `module:function` that opens the files of a target for reading; see `operations/archives.py`
+    archive: str = ""  # `module:function` that opens the files of a target for reading; see `history/archives.py`
     warn: Callable[[Address], Problem | None] = lambda _: None  # about a valid but risky address
     check_listen: ListenCheck | None = None  # if the source serves the stage's `listen` sockets
     duplicate_hint: str = ""  # if targets that look different can count as the same

@@ -15,7 +15,6 @@
     databases/      what the connectors of all databases share
     capture/        captured changes in transforms
     devices/        what the sources of all device protocols share
-    archives/       Parquet files
 
 Each target has its own delivery and position, so a slow target does not delay the others. Records and position are
 committed in one transaction of the target, so a killed stage neither loses nor duplicates records.

@@ -22,6 +22,7 @@ from functools import partial
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.foundation.durations import backoff_s
 from headworks.model.alert_rules import Alarms
+from headworks.model.positions import Position
 from headworks.model.record_counts import RecordCounts
 from headworks.stage import incidents
 from headworks.stage.capture.change_relay import ChangeRelay
@@ -32,7 +33,6 @@ from headworks.stage.interface import (
     Ends,
     FormerSource,
     Holding,
-    Position,
     Rewirable,
     RolledBack,
     Suspendable,

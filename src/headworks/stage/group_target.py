@@ -7,10 +7,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
+from headworks.connectors.claims import digest
 from headworks.errors import Refused, Unavailable
-from headworks.stage.interface import Position
+from headworks.model.positions import Position
 from headworks.stage.kafka import notes
-from headworks.stage.positions.claims import digest
 from headworks.stage.positions.topic_slots import committed_positions
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record

@@ -11,14 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from headworks.errors import Refused
+from headworks.model.positions import Position
 from headworks.streams.log.record_batch import Record
-
-
-class Position(NamedTuple):
-    """The resume point in a partition. `note` holds any further state that the source needs."""
-
-    offset: int
-    note: str = ""
 
 
 class Batch(NamedTuple):

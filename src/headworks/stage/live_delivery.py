@@ -25,8 +25,9 @@ from headworks.model.device_readings import (
     LatestRecord,
     LatestRecords,
 )
+from headworks.model.positions import Position
 from headworks.stage.delivery import Delivery
-from headworks.stage.interface import Ends, Position
+from headworks.stage.interface import Ends
 from headworks.stage.live_source import LiveSource
 from headworks.stage.route import Route
 from headworks.stage.transforms.transform import Transform

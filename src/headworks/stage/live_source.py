@@ -18,7 +18,8 @@ from math import inf
 from headworks.connectors.table import commit_interval_s
 from headworks.errors import Error, Refused
 from headworks.foundation.durations import span
-from headworks.stage.interface import Backlog, Batch, Position
+from headworks.model.positions import Position
+from headworks.stage.interface import Backlog, Batch
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.missed_input import MissedInput
 from headworks.stage.notices import Notices

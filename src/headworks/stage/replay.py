@@ -16,16 +16,17 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Error, Refused
+from headworks.model.positions import Position
 from headworks.model.stage_home import StageHome
 from headworks.model.stages import StageSpec
 from headworks.stage.assemble import routes_of, source_of, target_of
-from headworks.stage.interface import Position, Rewirable, Source
-from headworks.stage.kafka.chain_state import id_of
+from headworks.stage.interface import Rewirable, Source
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.route import Route
 from headworks.stage.windowing.window_grid import grid_of
 from headworks.stage.windowing.window_replay import PARTIAL_HINT, Aligned, WindowReplay, closed_until, keeping_closed
 from headworks.streams.client.group_offsets import offsets_at
+from headworks.streams.client.topic_lookup import id_of
 
 EARLIEST, LATEST, STORED = "earliest", "latest", "stored"
 

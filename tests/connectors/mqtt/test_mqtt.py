@@ -16,11 +16,11 @@ import pytest
 
 from headworks.connectors.mqtt.runtime.connection import PAYLOAD_BYTES_MAX
 from headworks.errors import Unavailable
+from headworks.model.positions import Position
 from headworks.model.stage_home import StageHome
 from headworks.model.stages import StageSpec
 from headworks.stage import live_source
 from headworks.stage.delivery import Delivery
-from headworks.stage.interface import Position
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record, header_text
 from support.broker_server import Running, running

@@ -19,8 +19,8 @@ from headworks.connectors.device_lists import pack
 from headworks.connectors.opcua.runtime.source import preview
 from headworks.errors import Unavailable
 from headworks.model.alert_rules import RuleSpec
+from headworks.model.positions import Position
 from headworks.records.sql.rows import headers_column
-from headworks.stage.interface import Position
 from headworks.stage.rules.alert_rule import AlertRule
 from headworks.stage.transforms.transform import Sql
 from support.opcua import NAMESPACE, opcua_server

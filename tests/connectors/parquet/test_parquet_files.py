@@ -176,7 +176,7 @@ def test_a_column_has_its_declared_type_unless_that_would_change_a_value(
 def test_widening_never_rounds_a_number(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, numbers: list[str], boundary: str
 ) -> None:
-    monkeypatch.setattr("headworks.stage.archives.original_files.GROUP_RECORDS_MAX", 1)
+    monkeypatch.setattr("headworks.history.files.original_files.GROUP_RECORDS_MAX", 1)
     records = [typed(f'{{"n":{number}}}') for number in numbers]
     for count in range(1 if boundary == "file" else len(records), len(records) + 1):
         files(tmp_path, records[:count])

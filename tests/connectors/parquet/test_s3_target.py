@@ -16,13 +16,14 @@ from typing import Any
 import pytest
 from obstore.store import S3Store
 
+from headworks.connectors.parquet.runtime import s3_storage
+from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.connectors.table import parse_address
 from headworks.errors import Conflict, Refused, Unavailable
-from headworks.operations.archive_gaps import ArchiveGaps
-from headworks.stage.archives import file_index, s3_storage
-from headworks.stage.archives.bucket import Bucket
-from headworks.stage.archives.file_names import DAY_MS
-from headworks.stage.interface import Position
+from headworks.history.files import file_index
+from headworks.history.files.file_names import DAY_MS
+from headworks.history.inferred_gaps import ArchiveGaps
+from headworks.model.positions import Position
 from headworks.streams.log.record_batch import Record
 from support import seaweedfs
 from support.ports import free_port
@@ -166,7 +167,9 @@ def test_the_credential_chain_on_request(endpoint: str, monkeypatch: pytest.Monk
         monkeypatch.delenv(name)
     with scripted(metadata) as (mock, _), scripted(lambda _: error(404, "NoSuchKey")) as (url, requests):
         monkeypatch.setenv("AWS_METADATA_ENDPOINT", mock)  # never the machine's own
-        monkeypatch.setattr("headworks.stage.archives.bucket.S3Store", partial(S3Store, metadata_endpoint=mock))
+        monkeypatch.setattr(
+            "headworks.connectors.parquet.runtime.bucket.S3Store", partial(S3Store, metadata_endpoint=mock)
+        )
         assert Bucket(parse_address(f"s3://lake/a?endpoint={url}&credentials=aws")).read("b") == (b"", "")
         assert "Credential=role/" in requests[0].headers["Authorization"]
         assert requests[0].headers["x-amz-security-token"] == "t0ken"

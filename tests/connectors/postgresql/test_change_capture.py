@@ -17,15 +17,15 @@ import psycopg
 import pytest
 from msgspec.structs import replace
 
+from headworks.connectors.claims import Claim
 from headworks.connectors.postgresql.runtime import capture_source, pgoutput
 from headworks.errors import Conflict, Denied, Refused, Unavailable
+from headworks.model.positions import Position
 from headworks.model.stages import StageSpec
 from headworks.records.captured_changes import with_change
 from headworks.records.truncation import truncate_marker
 from headworks.stage.assemble import target_of
-from headworks.stage.interface import Position
 from headworks.stage.positions.claimed_target import ClaimedTarget
-from headworks.stage.positions.claims import Claim
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.postgresql import NO_SYNC, Server, postgresql, program

@@ -13,18 +13,18 @@ from typing import Any
 
 import pytest
 
+from headworks.connectors.claims import Claim, digest
 from headworks.connectors.postgresql.runtime.capture_records import RecordEncoder, as_last
 from headworks.connectors.postgresql.runtime.captured_tables import CapturedColumn, CapturedTable, CapturedTables
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.model.field_types import INT64, TEXT, FieldType
+from headworks.model.positions import Position
 from headworks.model.stages import StageSpec
 from headworks.records.captured_changes import TABLE_HEADER, CapturedChange, Operation, change_of, with_change
 from headworks.records.truncation import truncate_marker
 from headworks.records.typed_records import types_header
 from headworks.stage.capture.change_relay import ChangeRelay
-from headworks.stage.interface import Position
-from headworks.stage.positions.claims import Claim, digest
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Record
 from support.routes import target_at

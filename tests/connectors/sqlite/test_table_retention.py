@@ -8,12 +8,12 @@ from contextlib import closing
 
 import pytest
 
+from headworks.connectors.claims import Claim
 from headworks.connectors.table import TARGETS, parse_address
 from headworks.foundation.timeline import timeline_of
+from headworks.model.positions import Position
 from headworks.stage.databases import table_retention
 from headworks.stage.databases.table_positions import POSITIONS, REPLICATED
-from headworks.stage.interface import Position
-from headworks.stage.positions.claims import Claim
 from headworks.stage.positions.table_slots import CLAIM
 from headworks.streams.log.record_batch import Record
 from support.routes import target_at

@@ -21,9 +21,10 @@ import pytest
 
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
 from headworks.errors import Conflict, Unavailable
+from headworks.model.positions import Position
 from headworks.model.stages import StageSpec
 from headworks.stage.assemble import deliveries_of
-from headworks.stage.interface import Batch, Position, Source, Target
+from headworks.stage.interface import Batch, Source, Target
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support import seaweedfs

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from headworks.config.outbound import store_outbound
 from headworks.config.recipes.pins import PinnedPrograms
 from headworks.connectors.http.runtime.endpoint import HttpEndpoint
+from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.connectors.table import parse_address
 from headworks.errors import Unavailable
 from headworks.home import Layout
@@ -28,7 +29,6 @@ from headworks.operations.releases.build_account import BuildAccount, build_envi
 from headworks.operations.services import conda
 from headworks.operations.services.packages import install_pinned, newest_version
 from headworks.stage import tls
-from headworks.stage.archives.bucket import Bucket
 from headworks.stage.transforms.avro import AvroDecoder
 from headworks.streams.log.record_batch import Record
 from headworks.system.notifications import sender

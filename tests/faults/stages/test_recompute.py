@@ -14,13 +14,13 @@ import pyarrow.parquet as pq
 import pytest
 from msgspec.structs import replace
 
+from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.errors import Conflict, Corrupt, Refused, Unavailable
+from headworks.history.files.storage import DirectoryStorage
 from headworks.model.stages import StageSpec
 from headworks.operations.recompute.chain import Chain, Member, Order, Superseded
 from headworks.operations.recompute.plan import plan_of
 from headworks.operations.recompute.processes import with_spools
-from headworks.stage.archives.maintenance import Maintenance
-from headworks.stage.archives.storage import DirectoryStorage
 from headworks.stage.databases import table_retention
 from headworks.stage.recompute import archive_range, steps, table_range
 from headworks.stage.recompute.messages import Archive

@@ -14,18 +14,18 @@ import pytest
 
 from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.foundation.redact import Redactor
+from headworks.history.files.original_files import file_prefix
+from headworks.history.files.storage import DirectoryStorage
+from headworks.history.snapshot import ArchiveSnapshot
+from headworks.history.topic_chunks import offset_ranges
 from headworks.model.stages import StageSpec
-from headworks.operations.archive_snapshot import ArchiveSnapshot
 from headworks.operations.charts.cache import ExtractCache
 from headworks.operations.charts.request import Selection
 from headworks.operations.charts.topic_scan import TopicScanner
 from headworks.operations.query.scan import ALL_TIME, Scan
 from headworks.operations.query.tables import TableCatalog
-from headworks.operations.topics.chunks import offset_ranges
 from headworks.operations.topics.records import newest_records
 from headworks.operations.topics.redrive import RedriveOptions, redrive_records
-from headworks.stage.archives.original_files import file_prefix
-from headworks.stage.archives.storage import DirectoryStorage
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.recompute.topic_snapshot import TopicSnapshot
 from headworks.streams.client.connect import connect

@@ -10,10 +10,11 @@ from pathlib import Path
 import psutil
 import pytest
 
+from headworks.model.positions import Position
 from headworks.model.stages import StageSpec
 from headworks.stage.assemble import deliveries_of
 from headworks.stage.delivery import SMALL_BYTES_MAX, SMALL_RECORDS_MAX, Delivery, Progress, is_small
-from headworks.stage.interface import Batch, Ends, Position
+from headworks.stage.interface import Batch, Ends
 from headworks.stage.kafka.chain import Chain
 from headworks.stage.kafka.fetch_buffer import FetchBuffer
 from headworks.stage.kafka.topic_target import TopicTarget, Way

@@ -18,10 +18,10 @@ import psycopg
 import pytest
 
 from headworks.errors import Conflict, Error
+from headworks.model.positions import Position
 from headworks.records.typed_records import TYPES_HEADER
 from headworks.stage.databases import table_reader
 from headworks.stage.databases.row_gaps import GAPS_MAX
-from headworks.stage.interface import Position
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Record
 from support.listed_source import TIME_MS, ListedSource, deliver

@@ -16,9 +16,9 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Refused
+from headworks.model.positions import Position
 from headworks.records.typed_records import declared_types
 from headworks.stage.databases import id_scan, row_audit, row_gaps, row_horizon, table_source
-from headworks.stage.interface import Position
 from headworks.streams.log.record_batch import Record
 from support.postgresql import NO_SYNC, postgresql
 from support.routes import route, source_at

@@ -18,11 +18,11 @@ from headworks.errors import Conflict, Refused
 from headworks.model.stages import StageSpec, group_of, is_topic
 from headworks.operations.topics.redrive import RedriveOptions, redrive_records
 from headworks.stage import assemble
-from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.windowing import upstream, window_delivery
 from headworks.stage.windowing.window_delivery import WindowDelivery
 from headworks.streams.client import group_offsets
 from headworks.streams.client.connect import connect
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record, header_text
 from support.broker_server import Running, running
 from support.ports import own_folder

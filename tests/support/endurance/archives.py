@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pyarrow.parquet as pq
 
-from headworks.stage.archives.storage import DirectoryStorage
+from headworks.history.files.storage import DirectoryStorage
 from support.endurance.checker import Copy
 from support.endurance.world import World
 from support.fake_clock import DAY

@@ -35,7 +35,7 @@ UNITS = {
 }
 STAGES = {SERVER: ("main/hooks", "main/counts", "main/archive"), EDGE: ("field/sensors", "field/uplink")}
 AGAINST_BACKUPS = ("full disk", "stale boot", "clock forward", "clock back")
-MERGE = "headworks.stage.archives.merging"  # does not last, and may take hours without being hung
+MERGE = "headworks.history.files.merging"  # does not last, and may take hours without being hung
 HANG_ALERTS = r"hung:|crashes:|main/db$"  # the database has a health check
 
 

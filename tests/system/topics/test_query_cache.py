@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from headworks.history.topic_chunks import CHUNK_OFFSETS, chunks_in, offset_ranges
 from headworks.home import Layout
-from headworks.operations.topics.chunks import CHUNK_OFFSETS, chunks_in, offset_ranges
 from headworks.streams.address import read
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import START, KafkaClient

@@ -12,11 +12,11 @@ import pyarrow.parquet as pq
 import pytest
 
 from headworks.connectors.parquet.runtime.target import ParquetTarget
+from headworks.model.positions import Position
 from headworks.operations.backup.archive import Archive
 from headworks.operations.backup.exclusions import Exclusions
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.user_files import UserFiles
-from headworks.stage.interface import Position
 from headworks.streams.log.record_batch import Record
 
 DATA = "modules/shop/data"

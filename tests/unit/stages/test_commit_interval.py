@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from headworks.connectors.mqtt.runtime.window import InflightWindow
+from headworks.model.positions import Position
 from headworks.stage import live_source
-from headworks.stage.interface import Position
 from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, LiveSource
 from headworks.streams.log.record_batch import Record
 from support.routes import route

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.stage.interface import Position
+from headworks.model.positions import Position
 from support.routes import source_at
 
 

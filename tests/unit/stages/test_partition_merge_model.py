@@ -6,7 +6,8 @@ import random
 
 import pytest
 
-from headworks.stage.interface import Batch, Position
+from headworks.model.positions import Position
+from headworks.stage.interface import Batch
 from headworks.stage.kafka import partition_merge
 from headworks.stage.kafka.partition_merge import PartitionMerge
 from headworks.streams.log.record_batch import Record

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from headworks.connectors.claims import Claim, Slot
 from headworks.errors import Refused
+from headworks.model.positions import Position
 from headworks.model.specs import UnitSpec
 from headworks.model.stage_home import StageHome
 from headworks.model.stages import StageSpec
-from headworks.stage.interface import Position
 from headworks.stage.positions.choice import Choice, choose, first_key
-from headworks.stage.positions.claims import Claim, Slot
 from headworks.stage.positions.writer import Reach, Writer
 from headworks.streams import epochs
 from headworks.system import stage_history, stage_memory

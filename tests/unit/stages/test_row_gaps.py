@@ -7,10 +7,10 @@ from collections.abc import Iterable
 
 import pytest
 
+from headworks.model.positions import Position
 from headworks.stage.databases.row_audit import Tally
 from headworks.stage.databases.row_gaps import GAPS_MAX, OLD_GAPS_MAX, OPEN_S, Anchor, Gap, IdCursor
 from headworks.stage.databases.table_reader import Row
-from headworks.stage.interface import Position
 
 NOW = 1_800_000_000
 

@@ -6,9 +6,10 @@ from collections import Counter
 import pytest
 
 from headworks.errors import Refused
+from headworks.model.positions import Position
 from headworks.model.stages import StageSpec
 from headworks.operations.topics.stage_replay import appending_targets
-from headworks.stage.interface import Batch, Position
+from headworks.stage.interface import Batch
 from headworks.stage.kafka.fetch_buffer import read_until
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.windowing.window_grid import WindowGrid

@@ -13,8 +13,9 @@ from typing import Any
 import pytest
 
 from headworks.errors import Refused
+from headworks.model.positions import Position
 from headworks.records.sql.window_query import WindowQuery
-from headworks.stage.interface import Batch, Position
+from headworks.stage.interface import Batch
 from headworks.stage.windowing import window_buffer
 from headworks.stage.windowing.window_grid import DAY_MS, WEEK_MS, WindowGrid, grid_of
 from headworks.stage.windowing.windows import Assignment, Mark, Windows, split_mark

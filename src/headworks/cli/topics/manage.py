@@ -14,10 +14,10 @@ from headworks.client.responses import Topics
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
-from headworks.operations.topics.records import partitions_of
 from headworks.streams.client import group_offsets, groups, topics
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import KafkaClient, TopicPartition
+from headworks.streams.client.topic_lookup import partitions_of
 from headworks.streams.log.recovery.damage_search import damage_of
 from headworks.streams.log.recovery.repair import REQUEST_NAME
 

@@ -31,7 +31,6 @@ from headworks.operations.topics.records import (
     last_records,
     newest,
     parse_headers,
-    partitions_of,
     writable_topic,
 )
 from headworks.records.conversion import ReadRecords
@@ -40,6 +39,7 @@ from headworks.stage.dead_letters import DeadLetters
 from headworks.streams.client import dead_letters, group_offsets
 from headworks.streams.client.consumer import instance_of_run
 from headworks.streams.client.interface import END, START, KafkaClient
+from headworks.streams.client.topic_lookup import partitions_of
 from headworks.streams.log.record_batch import BATCH_BYTES_MAX, Record
 
 NEWEST, READ_BYTES_MAX = 10, 1 << 16

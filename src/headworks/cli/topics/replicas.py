@@ -9,9 +9,9 @@ import click
 from headworks.cli.context import CliContext
 from headworks.client.responses import Topics
 from headworks.errors import Refused
-from headworks.operations.topics.records import partitions_of
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.replicas import copies_for, copies_of, reassignment
+from headworks.streams.client.topic_lookup import partitions_of
 
 COMMAND = "kafka-reassign-partitions.sh --bootstrap-server {}{} --reassignment-json-file plan.json --execute"
 

@@ -13,10 +13,10 @@ from headworks.foundation.control_characters import one_line
 from headworks.foundation.durations import span
 from headworks.foundation.sizes import pluralize
 from headworks.names import short
-from headworks.operations.topics.records import partitions_of, reported_damage
 from headworks.streams.client import group_offsets
 from headworks.streams.client.interface import COUNT, END, START, KafkaClient, TopicPartition
 from headworks.streams.client.replicas import copies_of
+from headworks.streams.client.topic_lookup import partitions_of, reported_damage
 
 
 def _ranges(

@@ -19,15 +19,15 @@ from headworks.client import Client
 from headworks.client.store_file import stored_units
 from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Error, NotFound, Refused, Unavailable
+from headworks.history.archives import ParquetArchive, archive_of_topic, archive_stages
+from headworks.history.topic_chunks import offset_ranges
 from headworks.model.device_values import parse_zone
 from headworks.operations.applied_spec import applied_spec
-from headworks.operations.archives import ParquetArchive, archive_of_topic, archive_stages
 from headworks.operations.charts.cache import ExtractCache
 from headworks.operations.charts.downsampling import Downsampler
 from headworks.operations.charts.extraction import Extract
 from headworks.operations.charts.request import ChartRequest
 from headworks.operations.charts.topic_scan import TopicScanner
-from headworks.operations.topics.chunks import offset_ranges
 from headworks.operations.topics.connection import connected
 
 SLICE_S, ABANDONED_S = 1.0, 20.0

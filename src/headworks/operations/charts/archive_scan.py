@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from datetime import tzinfo
 from fnmatch import fnmatchcase
 from functools import lru_cache, partial
@@ -15,15 +14,15 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from headworks.foundation.redact import Redactor
-from headworks.operations.archive_snapshot import ArchiveSnapshot
+from headworks.history.files.external_sort import regrouped
+from headworks.history.files.row_groups import opened, row_groups, within
+from headworks.history.files.storage import StoredFile
+from headworks.history.snapshot import ArchiveSnapshot
 from headworks.operations.charts.arrow_extraction import extract_numbers
 from headworks.operations.charts.cache import ExtractCache
 from headworks.operations.charts.extraction import MISSING, QUALITY, Extract, column_at, extract
 from headworks.operations.charts.request import RECORD_TIME, Selection
 from headworks.operations.charts.topic_scan import GROUP_RECORDS, SAMPLES, decode_document
-from headworks.stage.archives.external_sort import regrouped
-from headworks.stage.archives.file_index import group_bounds, may_have_keys, unreadable
-from headworks.stage.archives.storage import StoredFile
 
 EXTRACT_BYTES = 4 << 20  # of the rows that are converted at once
 MATCHED_KEYS_MAX = 100_000  # whose result is remembered
@@ -45,7 +44,7 @@ class ArchiveScanner:
         """The newest file supplies the samples. Without fields, no other is read."""
         candidates = archive.candidates()
         for newest in candidates[-1:]:
-            with _opened(archive, newest) as reader:
+            with opened(archive.storage, newest) as reader:
                 yield Extract({}, samples=_samples(reader, self._redactor))
         if not self._selection.fields:
             return
@@ -60,31 +59,22 @@ class ArchiveScanner:
         if (cached := self._cache.get(key, period)) is not None:
             yield from cached
             return
-        with _opened(archive, file) as reader:
-            for rows in regrouped(self._rows(reader, period), EXTRACT_BYTES):
-                for part in self._extract(rows):
-                    if not file.name.day:
-                        extracts.append(part)
-                    yield part
+        for rows in regrouped(self._rows(archive, file, period), EXTRACT_BYTES):
+            for part in self._extract(rows):
+                if not file.name.day:
+                    extracts.append(part)
+                yield part
         if not file.name.day:
             summary = archive.index.summary(file)
             self._cache.put(key, period, (summary.oldest_ms, summary.newest_ms), extracts)
         yield Extract({})
 
-    def _rows(self, reader: pq.ParquetFile, period: range) -> Iterator[pa.Table]:
-        selection, footer = self._selection, reader.metadata
-        paths, names = (*selection.fields, selection.time, selection.by, QUALITY), reader.schema_arrow.names
+    def _rows(self, archive: ArchiveSnapshot, file: StoredFile, period: range) -> Iterator[pa.Table]:
+        selection, names = self._selection, archive.index.schema(file).names
+        paths = (*selection.fields, selection.time, selection.by, QUALITY)
         columns = list({"key", "time", *filter(None, (_column_for_path(names, path) for path in paths))})
-        bounds = zip(group_bounds(footer, "time"), group_bounds(footer, "key"), strict=True)
-        for group, (times, keys) in enumerate(bounds):
-            is_outside = times and (times[1] < period.start or times[0] >= period.stop)
-            if is_outside or not may_have_keys(keys, self._prefixes):
-                continue
-            rows = self._with_keys(reader.read_row_group(group, columns, use_threads=False))
-            if not (times and times[0] in period and times[1] in period):
-                times_ms = rows["time"].cast(pa.int64())
-                rows = rows.filter(pc.and_(pc.greater_equal(times_ms, period.start), pc.less(times_ms, period.stop)))
-            yield rows
+        for _, rows in row_groups(archive.storage, file, columns, period, self._prefixes):
+            yield within(self._with_keys(rows), period)
 
     def _with_keys(self, rows: pa.Table) -> pa.Table:
         if len(self._keys) == 1:
@@ -105,20 +95,6 @@ class ArchiveScanner:
             return
         for batch in rows.to_batches(GROUP_RECORDS):
             yield extract(partial(_column, batch, self._redactor), self._selection, self._zone)
-
-
-@contextmanager
-def _opened(archive: ArchiveSnapshot, file: StoredFile) -> Iterator[pq.ParquetFile]:
-    content = archive.storage.content(file)
-    try:
-        with pq.ParquetFile(
-            pa.BufferReader(content) if isinstance(content, bytes) else content, pre_buffer=False
-        ) as reader:
-            yield reader
-    except FileNotFoundError:
-        raise
-    except (pa.ArrowException, OSError) as error:
-        raise unreadable(file.name.text, error) from error
 
 
 def _column_for_path(columns: Sequence[str], path: str) -> str | None:

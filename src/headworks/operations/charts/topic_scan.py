@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from headworks.foundation.redact import Redactor
+from headworks.history.topic_chunks import Chunk, IsMissing, OffsetRanges, chunks_in
 from headworks.operations.charts.cache import ExtractCache
 from headworks.operations.charts.extraction import MISSING, Extract, column_at, extract
 from headworks.operations.charts.request import RECORD_TIME, Selection
-from headworks.operations.topics.chunks import Chunk, IsMissing, OffsetRanges, chunks_in
 from headworks.records.record_fields import record_filter, redacted_record
 from headworks.records.typed_records import decode_fields
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Fields, Record
 
 if TYPE_CHECKING:  # it needs an extra
-    from headworks.operations.archive_snapshot import ArchiveSnapshot
+    from headworks.history.snapshot import ArchiveSnapshot
 
 GROUP_RECORDS = 4000  # decoded at once
 SEARCHED_KEYS_MAX = 16  # each takes a pass over the bytes

@@ -3,7 +3,7 @@
 engine.py      runs the statement
 scan.py        derives the needed records from the statement
 tables.py      resolves table names, and provides each table as local Parquet files
-conversion.py  converts the records of a topic, which `operations/topics/chunks.py` reads
+conversion.py  converts the records of a topic, which `history/topic_chunks.py` reads
 cache.py       stores converted records for later queries
 
 `cli/query_output.py` prints the result.

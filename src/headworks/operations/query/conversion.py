@@ -25,21 +25,21 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.errors import Refused
+from headworks.history.files.parquet_columns import Columns, ColumnState
+from headworks.history.topic_chunks import CHUNK_OFFSETS, Chunk
 from headworks.host import installed_code
 from headworks.model.field_types import FieldType
 from headworks.model.specs import TopicSchema
 from headworks.operations.query.cache import QueryCache
 from headworks.operations.query.scan import ALL_TIME
 from headworks.operations.topics.as_read import TopicReader
-from headworks.operations.topics.chunks import CHUNK_OFFSETS, Chunk
 from headworks.records.sql.rows import plain_value
 from headworks.records.typed_records import DEPTH_MAX, decode_exact
-from headworks.stage.archives.parquet_columns import Columns, ColumnState
 from headworks.stage.transforms.decoding import avro_decoder, with_schema_types
 from headworks.streams.log.record_batch import Record
 
 GROUP_RECORDS_MAX, GROUP_BYTES_MAX = CHUNK_OFFSETS + 8192, 8 << 20  # converted at once
-_CODE = ("operations/query", "model", "operations/topics", "records", "stage", "streams")
+_CODE = ("operations/query", "history", "model", "operations/topics", "records", "stage", "streams")
 _VOLATILE = re.compile(r"random|now|current_|localtime|(date|time|day|epoch)\s*\(\s*\)|strftime", re.IGNORECASE)
 _decode_object = msgspec.json.Decoder(dict, float_hook=lru_cache(4096)(decode_exact)).decode  # readings repeat
 

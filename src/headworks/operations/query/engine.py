@@ -13,12 +13,12 @@ import duckdb
 import pyarrow as pa
 
 from headworks.errors import Error, Refused
+from headworks.history.files.parquet_columns import exact_type
 from headworks.model.device_values import example
 from headworks.operations.platform_zone import PlatformZone
 from headworks.operations.query.scan import ALL_TIME, expressions, narrowed, needed_keys, select_of, unqualified
 from headworks.operations.query.tables import Files, TableCatalog, stored_columns
 from headworks.operations.query.time_zone import set_zone, zone_warning
-from headworks.stage.archives.parquet_columns import exact_type
 
 FETCH_ROWS = 2048
 TIME_MS_MAX = 9 * 10**15  # DuckDB counts microseconds in 64 bits

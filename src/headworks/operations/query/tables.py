@@ -15,16 +15,16 @@ from headworks.client import Client
 from headworks.connectors.table import ARCHIVE_KINDS
 from headworks.errors import Corrupt, NotFound
 from headworks.foundation.sizes import pluralize
+from headworks.history.archives import ParquetArchive, archive_of_topic, archive_stages
+from headworks.history.snapshot import ArchiveSnapshot
+from headworks.history.topic_chunks import chunks_in, offset_ranges
 from headworks.native.files import link_file
 from headworks.operations.applied_spec import applied_spec
-from headworks.operations.archive_snapshot import ArchiveSnapshot
-from headworks.operations.archives import ParquetArchive, archive_of_topic, archive_stages
 from headworks.operations.listener import Reporter
 from headworks.operations.query.cache import QueryCache
 from headworks.operations.query.conversion import TopicConversion
 from headworks.operations.query.scan import Scan
 from headworks.operations.topics.as_read import TopicReader
-from headworks.operations.topics.chunks import chunks_in, offset_ranges
 from headworks.operations.topics.connection import connected
 from headworks.operations.topics.records import newest_records
 from headworks.streams.client.interface import KafkaClient

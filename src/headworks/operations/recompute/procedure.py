@@ -14,12 +14,12 @@ from headworks.config.run_environment import Launch
 from headworks.connectors.table import LOCAL_ARCHIVE_KINDS, parse_address
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation import files
+from headworks.history.archives import archive_stages
 from headworks.host.procedures import Record, journal_file, read_record
 from headworks.model.stage_graph import reachable
 from headworks.model.stages import StageSpec, group_of, stage_in
 from headworks.names import short
 from headworks.operations.applied_spec import applied_spec
-from headworks.operations.archives import archive_stages
 from headworks.operations.procedures import Procedure, Progress
 from headworks.operations.recompute.chain import Chain, Member, Order, Outcome, Superseded
 from headworks.operations.recompute.plan import plan_of

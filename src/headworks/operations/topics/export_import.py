@@ -35,9 +35,9 @@ from headworks.foundation.files import replace, sync_tree
 from headworks.foundation.sizes import pluralize
 from headworks.native.locks import lock_file, open_lock
 from headworks.operations.listener import Reporter
-from headworks.operations.topics.records import partitions_of
 from headworks.streams.client import topics
 from headworks.streams.client.interface import END, START, KafkaClient, StoredBatch, TopicPartition
+from headworks.streams.client.topic_lookup import partitions_of
 from headworks.streams.log.producer_state import TRANSACTIONAL
 from headworks.streams.log.record_batch import CRC_FROM, BatchHeader, Record, fault, pack, read_header, seal, unpack
 

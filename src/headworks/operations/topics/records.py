@@ -9,35 +9,14 @@ from itertools import chain
 import msgspec
 
 from headworks.client.responses import Topics
-from headworks.errors import Corrupt, NotFound, Refused, Unavailable
+from headworks.errors import Refused, Unavailable
 from headworks.model.specs import TopicSpec
 from headworks.streams.client.dead_letters import is_copy
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.client.topic_lookup import partitions_of
 from headworks.streams.log.record_batch import Record
 
 WAIT_MS = 1000
-
-
-def partitions_of(cluster: KafkaClient, name: str) -> list[TopicPartition]:
-    """The partitions of a topic. Raises NotFound, listing the available topics, if it does not exist."""
-    existing = cluster.topics()
-    if name not in existing and (damage := reported_damage(cluster).get(name)):
-        raise Corrupt(damage, hint="run `hw doctor records` for repair instructions")
-    if name not in existing:
-        hint = (
-            f"available topics: {', '.join(sorted(topic for topic in existing if not topic.startswith('__')))}"
-            if existing
-            else ""
-        )
-        raise NotFound(f"cannot find the topic {name}", hint=hint or "declare it under `topics:`", code="no_such_topic")
-    return [(name, part.number) for part in existing[name].partitions]
-
-
-def reported_damage(cluster: KafkaClient) -> dict[str, str]:
-    """The corruption that the embedded broker has reported."""
-    from headworks.streams.broker.problem_reports import damages
-
-    return {} if cluster.home is None else damages(cluster.home)
 
 
 def parse_headers(texts: Iterable[str]) -> tuple[tuple[str, bytes], ...]:

@@ -20,7 +20,7 @@ from headworks.errors import Refused, Unavailable
 from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
 from headworks.model.stages import stage_of_group
-from headworks.operations.topics.records import follow_records, partitions_of
+from headworks.operations.topics.records import follow_records
 from headworks.stage.kafka import notes
 from headworks.streams.client import dead_letters
 from headworks.streams.client.dead_letter_backlog import first_pending
@@ -28,6 +28,7 @@ from headworks.streams.client.dead_letter_topics import AFTER_REFUSAL
 from headworks.streams.client.dead_letters import DEAD, DEAD_HEADER
 from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, KafkaClient, Transactions
+from headworks.streams.client.topic_lookup import partitions_of
 from headworks.streams.declared_readers import REDRIVE_GROUP, DeclaredReaders
 from headworks.streams.log.record_batch import Record, header_text
 from headworks.system.processes.reader_registry import ReaderRegistry

@@ -9,12 +9,12 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
+from headworks.connectors.claims import digest
 from headworks.errors import Error
 from headworks.model.stages import MIXED_QUERIES, QUERY_FACT
 from headworks.records.captured_changes import change_of
 from headworks.records.sql.divisions import divides
 from headworks.stage import memory
-from headworks.stage.positions.claims import digest
 from headworks.streams.log.record_batch import Record
 
 RETRY_S = 300.0  # each failed attempt delays the stage

@@ -17,12 +17,13 @@ from functools import partial
 from typing import Any
 
 from headworks.errors import Conflict, Refused
+from headworks.model.positions import Position
 from headworks.stage.databases.row_audit import REPLAY_HINT, Tally, recount, skipped_message
 from headworks.stage.databases.row_gaps import GAPS_MAX, Anchor, Gap, IdCursor
 from headworks.stage.databases.row_horizon import Horizon
 from headworks.stage.databases.table_reader import BY_HINT, PAGE_ROWS_MAX, Condition, OrderedTable, Row
 from headworks.stage.databases.table_scan import batches
-from headworks.stage.interface import Batch, Position
+from headworks.stage.interface import Batch
 from headworks.streams.log.record_batch import Record
 
 REPEAT_S = 3600.0  # between reports of the same incident

@@ -11,12 +11,12 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
+from headworks.connectors.claims import digest
 from headworks.errors import Denied
 from headworks.model.field_types import BYTES, JSON, JSON_NULL, FieldType
 from headworks.records.typed_records import parse_types, raw_types
 from headworks.stage.databases.database import table_name
 from headworks.stage.databases.table_writer import TableWriter
-from headworks.stage.positions.claims import digest
 from headworks.streams.log.record_batch import Record
 
 STALLED_S = 300.0  # without further records

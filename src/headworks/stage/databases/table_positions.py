@@ -14,9 +14,9 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from headworks.errors import Conflict, Denied, Refused
+from headworks.model.positions import Position
 from headworks.records.captured_changes import SourceColumns
 from headworks.stage.databases.database import Database
-from headworks.stage.interface import Position
 from headworks.stage.route import Route
 
 POSITIONS = "headworks_positions"

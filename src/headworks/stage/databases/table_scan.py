@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol, TypeVar, overload
 
+from headworks.model.positions import Position
 from headworks.stage.databases.table_reader import Condition, OrderedTable, Row
-from headworks.stage.interface import Batch, Position
+from headworks.stage.interface import Batch
 from headworks.streams.log.record_batch import Record
 
 BATCH_ROWS_MAX = 1000

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from headworks.connectors.claims import digest
 from headworks.errors import Conflict, Denied, Refused
 from headworks.stage.databases.database import table_name
 from headworks.stage.databases.table_positions import TablePositions
 from headworks.stage.databases.table_writer import Table, TableWriter
-from headworks.stage.positions.claims import digest
 
 COLUMNS_MAX = 1500  # of a managed table; PostgreSQL allows 1,600
 

@@ -15,12 +15,13 @@ from headworks.connectors.table_sources import DEFAULT_DELAY, key_columns
 from headworks.errors import Conflict, Unavailable
 from headworks.foundation.durations import duration
 from headworks.model.field_types import FRACTIONAL, INTEGER_BITS
+from headworks.model.positions import Position
 from headworks.stage.databases.id_scan import IdScan
 from headworks.stage.databases.row_audit import column_warnings
 from headworks.stage.databases.table_reader import BY_HINT, OrderedTable, SourceColumn, TableDefinition, TableReader
 from headworks.stage.databases.table_scan import Scan
 from headworks.stage.databases.timestamp_scan import NOTE_PREFIX, TimestampScan
-from headworks.stage.interface import Backlog, Batch, Position
+from headworks.stage.interface import Backlog, Batch
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 

@@ -16,13 +16,14 @@ from itertools import groupby
 from headworks.connectors.table_sources import RESERVED_PREFIXES, TABLES_MAX
 from headworks.connectors.table_targets import FROM_SOURCE, is_table_pattern, source_table
 from headworks.errors import Conflict, Error, Refused
+from headworks.model.positions import Position
 from headworks.records.captured_changes import key_prefix, table_of
 from headworks.records.truncation import is_marker
 from headworks.stage.databases.table_positions import TablePositions
 from headworks.stage.databases.table_replica import TableReplica
 from headworks.stage.databases.table_retention import TableRetention
 from headworks.stage.databases.table_writer import TableWriter
-from headworks.stage.interface import Position, RolledBack
+from headworks.stage.interface import RolledBack
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 

@@ -26,13 +26,14 @@ from typing import NamedTuple
 import msgspec
 
 from headworks.errors import Conflict, Refused
+from headworks.model.positions import Position
 from headworks.records.typed_records import field_text
 from headworks.stage.databases.row_audit import REPLAY_HINT, Tally, recount, skipped_message
 from headworks.stage.databases.row_gaps import NOTE_CHARS_MAX
 from headworks.stage.databases.row_horizon import Horizon
 from headworks.stage.databases.table_reader import BY_HINT, Condition, OrderedTable, Row, SortKey
 from headworks.stage.databases.table_scan import batches
-from headworks.stage.interface import Batch, Position
+from headworks.stage.interface import Batch
 from headworks.streams.log.record_batch import Record
 
 NOTE_PREFIX = "t:"

@@ -12,12 +12,11 @@ import hashlib
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
-from headworks.errors import NotFound, Unavailable
+from headworks.errors import Unavailable
 from headworks.foundation.lazy import lazy_property
 from headworks.model.stages import target_of_group
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.notes import CLOSED, CONNECTED, LEAVING, LEFT, PAUSED, Notes, of_kind
-from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, KafkaClient
 
 Wiring = Mapping[str, str]  # a stage's group → its desired source topic
@@ -215,19 +214,6 @@ class ChainState:
             ends = self.offsets(source, own, END) if self._moving_before(source) else {}
             if any(own[number].offset < end for number, end in ends.items()):
                 raise Unavailable(f"waiting for {group} to finish reading {source}")
-
-
-def id_of(client: KafkaClient, name: str) -> tuple[str, int]:
-    """A topic's id and partition count. The id is empty in old clusters."""
-
-    def describe() -> tuple[str, int]:
-        try:
-            topic = client.topics([name])[name]
-        except NotFound as error:  # it may be about to be created
-            raise Unavailable(error.message, hint=error.hint) from error
-        return short_id(topic.id), len(topic.partitions)
-
-    return client.persist(describe)
 
 
 def highest(offsets: Iterable[Mapping[int, int]]) -> dict[int, int]:

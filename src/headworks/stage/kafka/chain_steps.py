@@ -11,9 +11,10 @@ from contextlib import suppress
 
 from headworks.errors import Unavailable
 from headworks.model.stages import target_of_group
-from headworks.stage.kafka.chain_state import ChainState, Reader, highest, id_of
+from headworks.stage.kafka.chain_state import ChainState, Reader, highest
 from headworks.stage.kafka.notes import CLOSED, CONNECTED, ENDED, JOINING, LEFT, PAUSED, READING, RETIRED, Noted, Notes
 from headworks.streams.client.interface import START
+from headworks.streams.client.topic_lookup import id_of
 
 Step = dict[Reader, Notes]  # notes that are written together
 

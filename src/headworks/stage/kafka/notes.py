@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from headworks.model.positions import topic_id
 from headworks.model.stages import HANDOVER_STATES, READS_HERE, READS_NO_MORE
 from headworks.streams.client.interface import OffsetAndMetadata
 
@@ -25,7 +26,6 @@ LEFT, CLOSED, RETIRED = READS_NO_MORE
 READING, ENDED = (HERE, LEAVING, JOINING), (CLOSED, RETIRED)
 CONNECTED = (*READING, PAUSED)
 RECEIPT = " > "
-WINDOW = "/"  # separates the window state in a position's note
 
 
 class Noted(NamedTuple):
@@ -70,8 +70,3 @@ def text(note: Noted) -> str:
 def of_kind(notes: Notes, *kinds: str) -> Notes:
     """Filter notes by kind."""
     return {number: note for number, note in notes.items() if note.kind in kinds}
-
-
-def topic_id(note: str) -> str:
-    """The topic id in a position's note."""
-    return note.partition(WINDOW)[0]

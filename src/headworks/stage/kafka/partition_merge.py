@@ -14,7 +14,8 @@ from itertools import accumulate, groupby, repeat
 from math import inf
 from operator import attrgetter, itemgetter
 
-from headworks.stage.interface import Batch, Position
+from headworks.model.positions import Position
+from headworks.stage.interface import Batch
 from headworks.stage.kafka.fetch_buffer import BATCH_RECORDS_MAX
 from headworks.stage.kafka.topics import OffsetPositions, TopicSource
 from headworks.streams.log.record_batch import Record

@@ -28,18 +28,19 @@ from typing import NamedTuple
 
 from headworks.connectors.table import SOURCES
 from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
+from headworks.model.positions import Position
 from headworks.model.record_schema import record_schema
 from headworks.model.specs import TopicSpec
-from headworks.stage.interface import Position, RefusedWrite
+from headworks.stage.interface import RefusedWrite
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain import ALL, transaction_of
-from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.kafka.notes import Noted
 from headworks.stage.kafka.topics import RENEW_S
 from headworks.stage.route import Route
 from headworks.streams.client import dead_letters
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import AUTOMATIC_CODEC, END, START, KafkaClient, Move, Transactions
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 from headworks.unit.topics import Topics

@@ -17,11 +17,12 @@ from typing import Any
 from headworks.connectors.archive_groups import is_archived_already
 from headworks.connectors.table import ARCHIVE_KINDS
 from headworks.errors import Conflict, Refused, Unavailable
+from headworks.model.positions import Position, topic_id
 from headworks.model.stages import Start
-from headworks.stage.interface import Backlog, Batch, FormerSource, Position
+from headworks.stage.interface import Backlog, Batch, FormerSource
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain import Chain, Handover, stable_notes
-from headworks.stage.kafka.chain_state import Reader, id_of
+from headworks.stage.kafka.chain_state import Reader
 from headworks.stage.kafka.fetch_buffer import FetchBuffer
 from headworks.stage.kafka.notes import Noted, of_kind
 from headworks.stage.pollable_event import PollableEvent
@@ -29,6 +30,7 @@ from headworks.stage.route import Route
 from headworks.streams.client.dead_letters import for_group, has_redriven
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, START, KafkaClient
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
 
 PARTITIONS_MAX = 1000  # of a topic that a stage reads
@@ -212,7 +214,7 @@ class TopicSource:
 
     def _current_positions(self, positions: Mapping[int, Position]) -> dict[int, Position]:
         """Drop the positions that belong to a previous source topic."""
-        return {number: position for number, position in positions.items() if notes.topic_id(position.note) == self._id}
+        return {number: position for number, position in positions.items() if topic_id(position.note) == self._id}
 
     def keep(self, places: Mapping[int, Position]) -> None:
         own, is_due = self._current_positions(places), abs(time.time() - self._renewed_at) > RENEW_S

@@ -1,6 +1,7 @@
 """Decides which of the positions stored in a target belong to a stage.
 
-    claims.py           a slot holds positions under a key; its claim identifies their writer and source
+A slot holds positions under a key; its claim identifies their writer and source (`connectors/claims.py`).
+
     writer.py           the identity of the running stage
     choice.py           continue a slot, fork it, start a new one, or ask the user (pure)
     claimed_target.py   carries out that choice whenever a target is opened

@@ -11,9 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from headworks.stage.interface import Position
-from headworks.stage.kafka import notes
-from headworks.stage.positions.claims import Claim, Slot
+from headworks.connectors.claims import Claim, Slot
+from headworks.model.positions import Position, topic_id
 from headworks.stage.positions.writer import BrokerEpoch, SourceTopic, Writer
 
 
@@ -67,7 +66,7 @@ def positions_in(topic: SourceTopic, positions: Mapping[int, Position]) -> dict[
     return {
         number: position
         for number, position in positions.items()
-        if notes.topic_id(position.note) == topic.id and number in topic.ends
+        if topic_id(position.note) == topic.id and number in topic.ends
     }
 
 

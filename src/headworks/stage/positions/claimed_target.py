@@ -11,14 +11,14 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
+from headworks.connectors.claims import TAG, Claim, Slot, SlotStore, digest
 from headworks.connectors.table import SOURCES, TARGETS
 from headworks.errors import Conflict, Unavailable
+from headworks.model.positions import Position, topic_id
 from headworks.model.stage_home import StageHome
 from headworks.names import short
 from headworks.stage import memory
-from headworks.stage.interface import Position, Target
-from headworks.stage.kafka import notes
-from headworks.stage.kafka.chain_state import id_of
+from headworks.stage.interface import Target
 from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.kafka.topics import RENEW_S
 from headworks.stage.positions.choice import (
@@ -30,11 +30,11 @@ from headworks.stage.positions.choice import (
     offsets_text,
     positions_in,
 )
-from headworks.stage.positions.claims import TAG, Claim, Slot, SlotStore, digest
 from headworks.stage.positions.topic_slots import committed_positions
 from headworks.stage.positions.writer import Writer, WriterProbe, fetch_home
 from headworks.stage.route import Route
 from headworks.streams.client.interface import END
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
 from headworks.unit.topics import Topics
 
@@ -83,7 +83,7 @@ class FirstStart:
         """The target has these positions."""
         if self._key and positions:
             note = next(iter(positions.values())).note
-            memory.remember(self._key, self._table or f"topic {notes.topic_id(note)}")
+            memory.remember(self._key, self._table or f"topic {topic_id(note)}")
             self._key = ""
 
 

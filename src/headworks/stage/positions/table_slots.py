@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 
+from headworks.connectors.claims import Slot
 from headworks.connectors.table import SCHEMES, plain_table
+from headworks.model.positions import Position
 from headworks.model.stages import Address, stage_of_group, target_of_group
 from headworks.stage.databases.database import Database
 from headworks.stage.databases.table_positions import POSITIONS, create_positions
-from headworks.stage.interface import Position
-from headworks.stage.positions.claims import Slot
 from headworks.stage.route import Route
 
 CLAIM = -2

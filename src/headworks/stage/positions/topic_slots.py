@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from headworks.connectors.claims import Slot
 from headworks.errors import Conflict
+from headworks.model.positions import Position
 from headworks.model.stages import stage_of_group
-from headworks.stage.interface import Position
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.topic_target import ensure_topic
-from headworks.stage.positions.claims import Slot
 from headworks.stage.route import Route
 from headworks.streams.client.interface import KafkaClient
 

@@ -11,18 +11,18 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from headworks.connectors.claims import Claim, digest
 from headworks.connectors.table import SOURCES, plain_table
 from headworks.errors import Unavailable
 from headworks.model.stage_home import StageHome, plain_location
 from headworks.model.stages import Address, stage_of_group
 from headworks.native.machine import machine_id
 from headworks.stage.kafka import notes
-from headworks.stage.kafka.chain_state import id_of
-from headworks.stage.positions.claims import Claim, digest
 from headworks.stage.route import Route
 from headworks.stage.windowing.upstream import upstream_of
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, START, KafkaClient
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.epochs import EPOCHS_MAX
 from headworks.streams.protocol.topics import Metadata
 from headworks.unit.calls import Endpoint, call

@@ -22,6 +22,13 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from headworks.errors import Conflict, Refused
+from headworks.history.files.external_sort import sorted_tables
+from headworks.history.files.file_names import stage_names
+from headworks.history.files.lineage import lineage_path, read_lineage
+from headworks.history.files.origin import NO_TOPIC
+from headworks.history.files.original_files import file_prefix
+from headworks.history.files.parquet_columns import field_type_of
+from headworks.history.files.rewrite import Rewrite
 from headworks.model.field_types import TEXT, FieldType
 from headworks.records.sql.statements import METADATA_COLUMNS
 from headworks.records.typed_records import (
@@ -31,13 +38,6 @@ from headworks.records.typed_records import (
     encode_exact,
     types_header,
 )
-from headworks.stage.archives.external_sort import sorted_tables
-from headworks.stage.archives.file_names import stage_names
-from headworks.stage.archives.lineage import lineage_path, read_lineage
-from headworks.stage.archives.origin import NO_TOPIC
-from headworks.stage.archives.original_files import file_prefix
-from headworks.stage.archives.parquet_columns import field_type_of
-from headworks.stage.archives.rewrite import Rewrite
 from headworks.stage.recompute import archive_range
 from headworks.stage.recompute.archive_range import (
     file_number,

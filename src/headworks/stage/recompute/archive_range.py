@@ -3,7 +3,7 @@
 Files with rows in the range are rewritten without them. They keep their name and metadata, from which the live stage
 resumes. The new rows go to `PREFIX+recomputed-NUMBER.parquet`.
 
-Read next: `stage/archives/rewrite.py`, which commits the files.
+Read next: `history/files/rewrite.py`, which commits the files.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from pkgutil import resolve_name
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from headworks.connectors.claims import SlotStore
 from headworks.connectors.table import TARGETS
 from headworks.errors import Corrupt, Refused, Unavailable
 from headworks.foundation import files
 from headworks.foundation.file_locks import locked
-from headworks.stage.archives.expiry_mark import expired_before_ms
-from headworks.stage.archives.file_names import RECOMPUTED, FileName, stage_names
-from headworks.stage.archives.lineage import lineage_path, read_lineage
-from headworks.stage.archives.merging import merged_writer
-from headworks.stage.archives.origin import ORIGIN, stage_origin
-from headworks.stage.archives.original_files import BYTES_MAX, RECORDS_MAX, RecordBuffer, file_prefix
-from headworks.stage.archives.parquet_columns import TIME, Columns
-from headworks.stage.archives.rewrite import Rewrite
-from headworks.stage.archives.storage import DirectoryStorage
-from headworks.stage.positions.claims import SlotStore
+from headworks.history.files.day_files import merged_writer
+from headworks.history.files.expiry_mark import expired_before_ms
+from headworks.history.files.file_names import RECOMPUTED, FileName, stage_names
+from headworks.history.files.lineage import lineage_path, read_lineage
+from headworks.history.files.origin import ORIGIN, stage_origin
+from headworks.history.files.original_files import BYTES_MAX, RECORDS_MAX, RecordBuffer, file_prefix
+from headworks.history.files.parquet_columns import TIME, Columns
+from headworks.history.files.rewrite import Rewrite
+from headworks.history.files.storage import DirectoryStorage
 from headworks.stage.recompute.messages import Replacement, StepRequest
 from headworks.stage.recompute.ranges import NEVER_MS, TimeCounts, TimeRange
 from headworks.stage.route import Route

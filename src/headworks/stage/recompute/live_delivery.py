@@ -7,10 +7,9 @@ from contextlib import closing
 
 from headworks.connectors.table import LOCAL_ARCHIVE_KINDS
 from headworks.errors import Refused
+from headworks.model.positions import Position, topic_id
 from headworks.model.stage_home import StageHome
 from headworks.stage.assemble import target_of
-from headworks.stage.interface import Position
-from headworks.stage.kafka.notes import topic_id
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.positions.topic_slots import committed_positions
 from headworks.stage.recompute.ranges import TimeRange

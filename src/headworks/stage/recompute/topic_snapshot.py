@@ -10,12 +10,12 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from headworks.errors import Conflict, Refused, Unavailable
-from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.recompute.messages import OVERTAKEN
 from headworks.stage.recompute.ranges import NEVER_MS, TimeRange
 from headworks.stage.recompute.spool import CHUNK_RECORDS
 from headworks.streams.client.dead_letters import for_group, has_redriven, is_copy
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.producer_state import TRANSACTIONAL
 from headworks.streams.log.record_batch import Record
 

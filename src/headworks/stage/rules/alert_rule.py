@@ -21,6 +21,7 @@ from operator import gt, itemgetter
 
 import msgspec
 
+from headworks.connectors.claims import digest
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.durations import span
@@ -32,7 +33,6 @@ from headworks.records.record_fields import RecordFields
 from headworks.records.truncation import is_marker
 from headworks.stage.devices.device_time import AHEAD_S_MAX, arrival_ms_of
 from headworks.stage.notices import LASTS_S, Notices
-from headworks.stage.positions.claims import digest
 from headworks.stage.rules.alarm_text import alarm_detail, missing_fields, render_message, with_subject
 from headworks.stage.rules.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
 from headworks.stage.rules.late_runs import GRACE_S, HeldVerdict, LateRun

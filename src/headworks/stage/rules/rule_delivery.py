@@ -14,8 +14,9 @@ from msgspec.structs import replace
 
 from headworks.errors import Conflict, Refused
 from headworks.model.alert_rules import EVIDENCE_S, Alarms
+from headworks.model.positions import Position
 from headworks.stage.devices.device_time import arrival_ms_of
-from headworks.stage.interface import Batch, Ends, Position
+from headworks.stage.interface import Batch, Ends
 from headworks.stage.route import Route
 from headworks.stage.rules.alarm_reports import AlarmReports
 from headworks.stage.rules.alert_rule import BATCH_RECORDS_MIN, AlertRule

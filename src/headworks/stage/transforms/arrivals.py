@@ -13,7 +13,8 @@ import time
 from collections.abc import Mapping, Sequence
 from math import inf
 
-from headworks.stage.interface import Batch, Position, Source
+from headworks.model.positions import Position
+from headworks.stage.interface import Batch, Source
 from headworks.stage.kafka.topics import TopicSource
 
 

@@ -20,9 +20,9 @@ from headworks.records.sql.statements import ALONE, columns_of
 from headworks.records.truncation import is_marker
 from headworks.records.typed_records import declared_types, decode_exact, decode_fields, encode_exact
 from headworks.stage.databases.table_reader import Condition, OrderedTable, TableReader
-from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.kafka.fetch_buffer import read_until
 from headworks.streams.client.interface import END, START, KafkaClient
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
 
 BYTES_MAX = 256 * 1024 * 1024

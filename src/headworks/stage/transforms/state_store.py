@@ -14,11 +14,11 @@ from contextlib import suppress
 
 import msgspec
 
+from headworks.connectors.claims import digest
 from headworks.errors import Conflict
+from headworks.model.positions import Position
 from headworks.stage import memory
-from headworks.stage.interface import Position
 from headworks.stage.kafka.fetch_buffer import read_until
-from headworks.stage.positions.claims import digest
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.client.topics import create
 from headworks.streams.log.record_batch import Record

@@ -15,6 +15,7 @@ from headworks.errors import Conflict, Refused
 from headworks.model.counters import CounterState
 from headworks.model.device_values import example
 from headworks.model.field_types import FieldTypes
+from headworks.model.positions import Position
 from headworks.model.record_counts import Outcome
 from headworks.model.stages import StageSpec, StateSpec
 from headworks.records.event_order import is_late, order_ms
@@ -23,7 +24,7 @@ from headworks.records.sql.record_query import RecordQuery, without_stale_schema
 from headworks.records.sql.state import LAST_OUTPUT, PREVIOUS
 from headworks.records.truncation import is_marker, marker_indexes
 from headworks.stage.delivery import Delivery
-from headworks.stage.interface import Batch, Ends, Position
+from headworks.stage.interface import Batch, Ends
 from headworks.stage.kafka.partition_merge import PartitionMerge
 from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.kafka.topics import TopicSource

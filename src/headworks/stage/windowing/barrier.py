@@ -12,7 +12,8 @@ import time
 from collections.abc import Generator, Mapping, Sequence
 from math import inf
 
-from headworks.stage.interface import Batch, Position, Source
+from headworks.model.positions import Position
+from headworks.stage.interface import Batch, Source
 from headworks.stage.windowing.upstream import Upstream, Wait
 
 CHECK_S_MIN, CHECK_S_MAX = 0.1, 2.0  # between two checks; the interval grows while the barrier waits

@@ -11,11 +11,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from math import inf
 
 from headworks.errors import Denied
-from headworks.stage.interface import Batch, Position, Target
-from headworks.stage.kafka.chain_state import id_of
+from headworks.model.positions import Position
+from headworks.stage.interface import Batch, Target
 from headworks.stage.windowing.barrier import Barrier, pause
 from headworks.stage.windowing.barrier_messages import Mailbox, Reply
 from headworks.stage.windowing.upstream import complete_until
+from headworks.streams.client.topic_lookup import id_of
 
 POLL_S_MIN, POLL_S_MAX = 0.5, 30.0  # between two checks for a request
 HEARTBEAT_S = 30.0  # while a request is pending

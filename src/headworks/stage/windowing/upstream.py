@@ -16,12 +16,12 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import suppress
 from math import inf
 
+from headworks.connectors.claims import TAG
 from headworks.errors import Denied, NotFound, Unavailable
+from headworks.model.positions import Position
 from headworks.model.stages import is_of_other_topic, target_of_group
-from headworks.stage.interface import Position
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain_state import ChainState, Wiring
-from headworks.stage.positions.claims import TAG
 from headworks.stage.route import Route
 from headworks.stage.windowing.barrier_messages import Mailbox, Request
 from headworks.stage.windowing.windows import split_mark

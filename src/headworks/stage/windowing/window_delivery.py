@@ -16,11 +16,12 @@ from math import inf
 
 from headworks.errors import Conflict, Refused
 from headworks.foundation.timeline import timeline_of
+from headworks.model.positions import Position
 from headworks.model.record_counts import RecordCounts
 from headworks.model.stages import stage_of_group
 from headworks.records.sql.window_query import WindowQuery
 from headworks.stage.delivery import Delivery
-from headworks.stage.interface import Batch, Ends, Position, RefusedWrite, RolledBack
+from headworks.stage.interface import Batch, Ends, RefusedWrite, RolledBack
 from headworks.stage.route import Route
 from headworks.stage.transforms.transform import Unchanged
 from headworks.stage.windowing.barrier import pause

@@ -20,8 +20,8 @@ from typing import NamedTuple
 
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE
 from headworks.foundation.timeline import Moment
-from headworks.stage.interface import Batch, Position
-from headworks.stage.kafka.notes import WINDOW
+from headworks.model.positions import WINDOW, Position
+from headworks.stage.interface import Batch
 from headworks.stage.windowing.window_grid import DAY_MS, WindowGrid
 from headworks.streams.log.record_batch import Record
 

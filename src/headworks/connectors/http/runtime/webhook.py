@@ -31,8 +31,9 @@ from headworks.connectors.http.runtime.json_bodies import FORM, records_in
 from headworks.errors import Refused
 from headworks.foundation.http_server import HttpServer, json_response
 from headworks.host.stage_workers import ADDRESSES_VARIABLE, inherited_listeners
+from headworks.model.positions import Position
 from headworks.native import event_loop
-from headworks.stage.interface import Backlog, Position
+from headworks.stage.interface import Backlog
 from headworks.stage.live_source import LiveSource
 from headworks.stage.missed_input import Cause
 from headworks.stage.open_files import raise_file_limit

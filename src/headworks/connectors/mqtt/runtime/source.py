@@ -15,16 +15,16 @@ from contextlib import closing
 from math import inf
 from urllib.parse import parse_qsl, urlencode
 
+from headworks.connectors.claims import digest
 from headworks.connectors.mqtt.declaration import BROKER_QUEUE, filters_in, without_share
 from headworks.connectors.mqtt.runtime.connection import QOS_0_WARNING, MqttConnection, new_client_id
 from headworks.errors import Error
+from headworks.model.positions import Position
 from headworks.model.stage_home import StageHome
 from headworks.native.machine import machine_id
 from headworks.stage import memory
-from headworks.stage.interface import Position
 from headworks.stage.live_source import BATCH_RECORDS_MAX, LiveSource
 from headworks.stage.missed_input import Cause
-from headworks.stage.positions.claims import digest
 from headworks.stage.positions.writer import fetch_home
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from headworks.connectors.claims import Slot
+from headworks.connectors.parquet.runtime.bucket import Bucket
+from headworks.connectors.parquet.runtime.s3_storage import STATE
 from headworks.connectors.parquet.runtime.s3_target import S3Target
+from headworks.history.files.file_names import tags_after
+from headworks.history.files.original_files import file_prefix
 from headworks.model.stages import stage_of_group
-from headworks.stage.archives.bucket import Bucket
-from headworks.stage.archives.file_names import tags_after
-from headworks.stage.archives.original_files import file_prefix
-from headworks.stage.archives.s3_storage import STATE
-from headworks.stage.positions.claims import Slot
 from headworks.stage.route import Route
 
 

@@ -8,7 +8,7 @@ A commit has a file for each date, and S3 cannot write several objects atomicall
 
 Opening the target repeats step 3, and rewrites `last` to fence earlier processes.
 
-Read next: `target.py`, `stage/archives/bucket.py`.
+Read next: `target.py`, `connectors/parquet/runtime/bucket.py`.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from headworks.connectors.claims import TAG
+from headworks.connectors.parquet.runtime.bucket import Bucket
+from headworks.connectors.parquet.runtime.maintenance import Maintenance
+from headworks.connectors.parquet.runtime.s3_storage import STATE, BucketStorage
 from headworks.connectors.parquet.runtime.target import EVERY_S, ParquetTarget, file_settings
 from headworks.errors import Unavailable
+from headworks.history.files.file_names import day_of
+from headworks.history.files.lineage import DATES, date_counts
+from headworks.history.files.origin import stage_origin
+from headworks.history.files.original_files import Head, RecordBuffer
+from headworks.history.files.parquet_columns import Columns
+from headworks.model.positions import Position
 from headworks.model.stages import Address
-from headworks.stage.archives.bucket import Bucket
-from headworks.stage.archives.file_names import day_of
-from headworks.stage.archives.lineage import DATES, date_counts
-from headworks.stage.archives.maintenance import Maintenance
-from headworks.stage.archives.origin import stage_origin
-from headworks.stage.archives.original_files import Head, RecordBuffer
-from headworks.stage.archives.parquet_columns import Columns
-from headworks.stage.archives.s3_storage import STATE, BucketStorage
-from headworks.stage.interface import Position
-from headworks.stage.positions.claims import TAG
 from headworks.stage.route import Route
 
 STAGED = b"headworks.staged"  # metadata of `last`: the final name of each staged file

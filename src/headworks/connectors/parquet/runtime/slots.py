@@ -7,15 +7,15 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from headworks.connectors.claims import Slot
 from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.errors import Unavailable
 from headworks.foundation import files
+from headworks.history.files.file_names import tags_after
+from headworks.history.files.original_files import file_prefix
 from headworks.model.stages import stage_of_group
 from headworks.native.files import open_descriptor
 from headworks.native.locks import lock_file
-from headworks.stage.archives.file_names import tags_after
-from headworks.stage.archives.original_files import file_prefix
-from headworks.stage.positions.claims import Slot
 from headworks.stage.route import Route
 
 

@@ -5,7 +5,7 @@ A file is renamed into place when it is complete. Its metadata holds the stage's
 cannot disagree after a crash. Users move files away, so a hidden file without rows repeats the newest metadata and
 schema. A lock excludes other processes of the stage.
 
-Read next: `stage/archives/parquet_columns.py`.
+Read next: `history/files/parquet_columns.py`.
 """
 
 from __future__ import annotations
@@ -24,27 +24,27 @@ from typing import BinaryIO
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from headworks.connectors.claims import TAG
+from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.errors import Conflict, Unavailable
 from headworks.foundation import files
 from headworks.foundation.durations import duration
-from headworks.model.stages import Address
-from headworks.native.files import open_descriptor
-from headworks.native.locks import lock_file
-from headworks.stage.archives.lineage import POSITIONS
-from headworks.stage.archives.maintenance import Maintenance
-from headworks.stage.archives.origin import ORIGIN, stage_origin
-from headworks.stage.archives.original_files import (
+from headworks.history.files.lineage import POSITIONS
+from headworks.history.files.origin import ORIGIN, stage_origin
+from headworks.history.files.original_files import (
     BYTES_MAX,
     RECORDS_MAX,
     Head,
     RecordBuffer,
     file_prefix,
 )
-from headworks.stage.archives.parquet_columns import Columns
-from headworks.stage.archives.storage import DirectoryStorage
-from headworks.stage.interface import Position
+from headworks.history.files.parquet_columns import Columns
+from headworks.history.files.storage import DirectoryStorage
+from headworks.model.positions import Position
+from headworks.model.stages import Address
+from headworks.native.files import open_descriptor
+from headworks.native.locks import lock_file
 from headworks.stage.notices import Notices
-from headworks.stage.positions.claims import TAG
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 

@@ -18,6 +18,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from typing import NamedTuple
 
+from headworks.connectors.claims import digest
 from headworks.connectors.postgresql.declaration import table_names
 from headworks.connectors.postgresql.runtime.capture_catalog import SLOT_PREFIX, CaptureCatalog, SlotState
 from headworks.connectors.postgresql.runtime.capture_records import Event, RecordEncoder, as_last, records_of
@@ -38,15 +39,15 @@ from headworks.connectors.postgresql.runtime.replication import ReplicationConne
 from headworks.connectors.postgresql.runtime.type_watch import TypeWatch
 from headworks.connectors.table_targets import is_table_pattern
 from headworks.errors import Conflict, Error, Unavailable
+from headworks.model.positions import Position
 from headworks.model.stage_home import plain_location
 from headworks.records.captured_changes import Operation
 from headworks.stage import memory
 from headworks.stage.databases.database import quoted
 from headworks.stage.databases.table_scan import LazyPositions
-from headworks.stage.interface import Backlog, Batch, Position
-from headworks.stage.kafka.chain_state import id_of
-from headworks.stage.positions.claims import digest
+from headworks.stage.interface import Backlog, Batch
 from headworks.stage.route import Route
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
 from headworks.unit.topics import Topics
 

@@ -10,9 +10,9 @@ import struct
 import zlib
 from typing import NamedTuple
 
+from headworks.connectors.claims import digest
 from headworks.model.field_types import FieldType
 from headworks.stage.databases.database import quoted
-from headworks.stage.positions.claims import digest
 
 _TABLE_MARK = struct.Struct(">HII")  # the last column, and checksums of the column versions and of the files
 _SET = "set"  # starts the fingerprint of a list of tables or of a partitioned table

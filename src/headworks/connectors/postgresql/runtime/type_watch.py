@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import json
 
+from headworks.connectors.claims import digest
 from headworks.connectors.postgresql.runtime.captured_tables import CapturedTables
 from headworks.connectors.postgresql.runtime.reader import PostgresqlReader
 from headworks.stage import memory
-from headworks.stage.positions.claims import digest
 from headworks.stage.route import Route
 
 FIRST_USER_OID = 16384

@@ -11,13 +11,11 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, islice
 
 import pyarrow as pa
-import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
-from headworks.operations.topics.chunks import OffsetRanges, chunks_in
-from headworks.stage.archives.file_index import unreadable
-from headworks.stage.archives.parquet_columns import key_column
-from headworks.stage.archives.storage import Storage, StoredFile
+from headworks.history.files.parquet_columns import key_column
+from headworks.history.files.row_groups import row_groups, within
+from headworks.history.files.storage import Storage, StoredFile
+from headworks.history.topic_chunks import OffsetRanges, chunks_in
 from headworks.streams.client.interface import KafkaClient, TopicPartition
 
 RECORDS_MAX = 1_000_000  # of the topic within the period
@@ -65,15 +63,6 @@ def _records(cluster: KafkaClient, ranges: OffsetRanges, period: range) -> Itera
 
 def _rows(storage: Storage, file: StoredFile, period: range) -> Iterator[int]:
     """The identity of each row of the period."""
-    content = storage.content(file)
-    try:
-        with pq.ParquetFile(pa.BufferReader(content) if isinstance(content, bytes) else content) as reader:
-            for batch in reader.iter_batches(columns=["key", "time"], use_threads=False):
-                keys, times_ms = batch["key"], batch["time"].cast(pa.int64())
-                inside = pc.and_(pc.greater_equal(times_ms, period.start), pc.less_equal(times_ms, period[-1]))
-                pairs = zip(keys.filter(inside).to_pylist(), times_ms.filter(inside).to_pylist(), strict=True)
-                yield from map(hash, pairs)
-    except FileNotFoundError:
-        raise
-    except (pa.ArrowException, OSError) as error:
-        raise unreadable(file.name.text, error) from error
+    for _, group in row_groups(storage, file, ["key", "time"], period):
+        rows = within(group, period)
+        yield from map(hash, zip(rows["key"].to_pylist(), rows["time"].cast(pa.int64()).to_pylist(), strict=True))

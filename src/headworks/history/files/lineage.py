@@ -5,7 +5,8 @@ Original files prove that by their consecutive numbers and offsets. Merging dele
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import time
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -15,11 +16,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.foundation import files
-from headworks.stage.archives.file_names import day_of
-from headworks.stage.archives.origin import file_origin
+from headworks.history.files.file_names import DAY_MS, day_of
+from headworks.history.files.origin import file_origin
 
 POSITIONS = b"headworks.positions"  # metadata of an original file: [offset, note] by partition
 DATES = b"headworks.dates"  # metadata of a bucket's head: the number of files in each `date=` directory
+WRITTEN_ROWS = b"headworks.written_rows"  # metadata of an original file that a change has rewritten
 GAPS_MAX = 1000
 Ends = dict[int, tuple[int, str]]
 
@@ -54,11 +56,12 @@ class Lineage(msgspec.Struct):
         """Append an original file, and return whether it follows without a gap, a replay or another origin."""
         ends = ends_of(footer)
         if not self.number or number > self.number + 1:
-            self.gaps = [*self.gaps, FileGap(self.ends, ends, footer.num_rows, (self.newest_ms, newest_ms), is_oldest)][
-                -GAPS_MAX:
-            ]
+            self.gaps = [
+                *self.gaps,
+                FileGap(self.ends, ends, written_rows(footer), (self.newest_ms, newest_ms), is_oldest),
+            ][-GAPS_MAX:]
         advance = sum(offset for offset, _ in ends.values()) - sum(offset for offset, _ in self.ends.values())
-        follows = number == self.number + 1 and bool(0 < footer.num_rows <= advance)
+        follows = number == self.number + 1 and bool(0 < written_rows(footer) <= advance)
         origin = file_origin(footer)
         follows &= not (origin and self.origin) or origin == self.origin
         self.number, self.ends, self.origin = number, ends, origin
@@ -66,6 +69,11 @@ class Lineage(msgspec.Struct):
         if not follows:
             self.complete_from_ms = max(self.complete_from_ms, self.newest_ms + 1)
         return follows
+
+    def add_merged(self, staged: Iterable[Path], day: int) -> None:
+        """List the new files of a day."""
+        newest_ms = min((day + 1) * DAY_MS - 1, round(time.time() * 1000))
+        self.merged |= {f"{path.name}.parquet": newest_ms for path in staged}
 
     def note_missing(self, present: Collection[str]) -> None:
         """Account for merged files that have expired or were moved away."""
@@ -94,6 +102,11 @@ def _may_be_newer(name: str, newest_ms: int, time_ms: int) -> bool:
 def ends_of(footer: pq.FileMetaData) -> Ends:
     """The position after an original file. Raises KeyError or ValueError."""
     return msgspec.json.decode((footer.metadata or {})[POSITIONS], type=Ends)
+
+
+def written_rows(footer: pq.FileMetaData) -> int:
+    """The number of rows that the stage wrote to an original file. A change may have removed some since."""
+    return int((footer.metadata or {}).get(WRITTEN_ROWS, footer.num_rows))
 
 
 def date_counts(head: pa.Schema) -> dict[str, int]:

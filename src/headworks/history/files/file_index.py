@@ -16,9 +16,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.errors import Corrupt
-from headworks.stage.archives.origin import file_origin
-from headworks.stage.archives.parquet_columns import TIME
-from headworks.stage.archives.storage import Storage, StoredFile
+from headworks.history.files.origin import file_origin
+from headworks.history.files.parquet_columns import TIME
+from headworks.history.files.storage import Storage, StoredFile
 
 UNSAVED_MAX = 32  # footers that the next reader has to read again
 TIME_MIN, TIME_MAX = -(2**63), 2**63 - 1

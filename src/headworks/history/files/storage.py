@@ -1,4 +1,4 @@
-"""Lists, opens and deletes the finished files of a stage. Read next: `s3_storage.py`, `file_index.py`."""
+"""Lists, opens and deletes the finished files of a stage. Read next: `file_index.py`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from typing import NamedTuple, Protocol
 import pyarrow.parquet as pq
 
 from headworks.connectors.archive_files import ARCHIVE_INDEX
+from headworks.connectors.claims import Claim, Slot
 from headworks.foundation import files
 from headworks.foundation.file_locks import locked
-from headworks.stage.archives.file_names import FileName, stage_names, tags_after
-from headworks.stage.archives.rewrite import Rewrite
-from headworks.stage.positions.claims import Claim, Slot
+from headworks.history.files.file_names import FileName, stage_names, tags_after
+from headworks.history.files.rewrite import Rewrite
 
 
 class StoredFile(NamedTuple):

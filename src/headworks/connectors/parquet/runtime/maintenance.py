@@ -1,8 +1,8 @@
 """Applies the options `retention` and `merge` of an archive, in a thread beside the delivery.
 
 Only files of this writer are touched, including those from before a restore. Its newest file always stays, because it
-holds the position and the columns. Sorting runs in a process of low priority (`merging.py`), which returns its
-memory afterwards. Files are never deleted during a backup, which would miss both the old and the new ones.
+holds the position and the columns. Sorting runs in a process of low priority, which returns its memory afterwards.
+Files are never deleted during a backup, which would miss both the old and the new ones.
 """
 
 from __future__ import annotations
@@ -19,18 +19,15 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 import msgspec
 
 from headworks.errors import Corrupt, Error, Unavailable
-from headworks.foundation.durations import CLOCK_UNSET_BEFORE, backoff_s, duration
-from headworks.foundation.timeline import AHEAD_S_MAX, Moment
-from headworks.model.stages import stage_of_group
+from headworks.foundation.durations import backoff_s, duration
+from headworks.history.files.due_files import expired_files, next_merge
+from headworks.history.files.expiry_mark import mark_expired
+from headworks.history.files.file_index import TIME_MIN, FileIndex, Summary
+from headworks.history.files.rewrite import Rewrite
+from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
+from headworks.history.files.writers import same_writers, writer_of
 from headworks.native.inherited_files import number_of, popen_options
 from headworks.native.programs import popen
-from headworks.stage.archives.expiry_mark import mark_expired
-from headworks.stage.archives.file_index import TIME_MIN, FileIndex, Summary
-from headworks.stage.archives.file_names import DAY_MS, RECOMPUTED
-from headworks.stage.archives.parquet_columns import united_schema
-from headworks.stage.archives.rewrite import Rewrite
-from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
-from headworks.stage.positions.claims import TAG
 from headworks.stage.route import Route
 from headworks.stage.trusted_time import trusted_now
 
@@ -38,7 +35,7 @@ INTERVAL_S_MIN, INTERVAL_S_MAX, FILES_PER_INTERVAL = 5.0, 600.0, 10
 RETRY_INTERVALS_MAX = 6
 BLOCKED_S = 6 * 3600.0  # of waiting for locks in one round
 MERGE_S_MAX = 12 * 3600.0
-MERGED_FILES_MAX = 10_000  # original files in one merge
+MERGE_MODULE = "headworks.history.files.merging"
 POLL_S = 0.2
 log = logging.getLogger("headworks")
 
@@ -131,7 +128,7 @@ class Maintenance:
 
     def _prepare(self, storage: DirectoryStorage, originals: Sequence[StoredFile], lock: int) -> list[str]:
         """The process inherits the lock where it can, and exits when its stdin closes."""
-        command = [sys.executable, "-P", "-m", f"{__package__}.merging", str(storage.directory), storage.prefix]
+        command = [sys.executable, "-P", "-m", MERGE_MODULE, str(storage.directory), storage.prefix]
         pipe = subprocess.PIPE
         with popen(command, stdin=pipe, stdout=pipe, stderr=pipe, **popen_options([number_of(lock)])) as process:
             assert process.stdin is not None
@@ -160,67 +157,8 @@ class Maintenance:
             raise Unavailable("a query, backup or recompute has been using them for hours")
 
 
-def writer_of(key: str) -> str:
-    """The tag in the key of a slot; empty for the default key."""
-    match = TAG.search(stage_of_group(key))
-    return match[0] if match else ""
-
-
-def same_writers(storage: Storage, listed: Sequence[StoredFile], writer: str) -> set[str]:
-    """The tags that a writer has had across restores. Only the first writer of an archive can recompute it."""
-
-    def first(tag: str) -> str:
-        if tag == RECOMPUTED:
-            return ""
-        return writer_of(key) if (key := storage.claim(tag).first_key) else tag
-
-    own = first(writer)
-    return {tag for tag in {file.name.writer for file in listed} if first(tag) == own}
-
-
 def _without_newest(own: Sequence[StoredFile], route: Route) -> Iterator[StoredFile]:
     writer = writer_of(route.target_group)
     numbers = {file: file.name.number for file in own if file.name.is_original and file.name.writer == writer}
     newest = max(numbers.values(), default=0)
     return (file for file in own if numbers.get(file) != newest)
-
-
-def expired_files(summaries: dict[StoredFile, Summary], now: Moment, keep_s: float) -> list[StoredFile]:
-    """Original files expire in order, because a gap would keep a recompute from using the earlier ones."""
-    cutoff, expired, held = now.cutoff(keep_s), list[StoredFile](), set[tuple[str, str]]()
-    for file, summary in summaries.items():
-        sequence, newest = (file.name.partition, file.name.writer), summary.newest_ms / 1000
-        if not CLOCK_UNSET_BEFORE <= newest <= now.wall + AHEAD_S_MAX:  # from a wrong clock
-            newest = file.modified_ns / 1e9
-        if (newest < cutoff or not summary.rows) and sequence not in held:
-            expired.append(file)
-        elif file.name.is_original:
-            held.add(sequence)
-    return expired
-
-
-def next_merge(candidates: Sequence[StoredFile], index: FileIndex, now: float) -> list[StoredFile]:
-    """The oldest original files of one writer: those of a finished day, and the one that crosses its end."""
-
-    def last_day(file: StoredFile) -> int:
-        summary = index.summary(file)
-        return min(summary.newest_ms, file.modified_ns // 10**6) // DAY_MS if summary.rows else 0
-
-    originals = [file for file in candidates if file.name.is_original and not file.name.partition]
-    for writer in sorted({file.name.writer for file in originals}):
-        own = [file for file in originals if file.name.writer == writer][:MERGED_FILES_MAX]
-        if (day := last_day(own[0])) == now * 1000 // DAY_MS:
-            continue
-        end = next((number for number, file in enumerate(own) if last_day(file) > day), len(own))
-        if end < len(own) and index.summary(own[end]).oldest_ms // DAY_MS <= day:
-            end += 1
-        return list(_mergeable(own[:end], index))
-    return []
-
-
-def _mergeable(originals: Sequence[StoredFile], index: FileIndex) -> Iterator[StoredFile]:
-    schema, origin = index.schema(originals[0]), index.summary(originals[0]).origin
-    for file in originals:
-        if (schema := united_schema([schema, index.schema(file)])) is None or index.summary(file).origin != origin:
-            return
-        yield file

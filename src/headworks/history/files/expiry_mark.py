@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from headworks.stage.archives.file_index import TIME_MIN
-from headworks.stage.archives.storage import Storage
+from headworks.history.files.file_index import TIME_MIN
+from headworks.history.files.storage import Storage
 
 
 def expired_before_ms(storage: Storage) -> int:

@@ -11,19 +11,19 @@ from itertools import groupby
 
 import pyarrow as pa
 
-from headworks.operations.archive_gaps import ArchiveGaps
-from headworks.operations.archive_overlap import unarchived_ranges
-from headworks.operations.topics.chunks import IsMissing, OffsetRanges, offset_ranges
-from headworks.stage.archives.expiry_mark import expired_before_ms
-from headworks.stage.archives.file_index import TIME_MIN, FileIndex, Summary, may_have_keys
-from headworks.stage.archives.file_names import day_of
-from headworks.stage.archives.maintenance import same_writers
-from headworks.stage.archives.original_files import Head, file_prefix
-from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
-from headworks.stage.kafka.chain_state import id_of
-from headworks.stage.kafka.notes import topic_id
+from headworks.history.files.expiry_mark import expired_before_ms
+from headworks.history.files.file_index import TIME_MIN, FileIndex, Summary, may_have_keys
+from headworks.history.files.file_names import day_of
+from headworks.history.files.original_files import Head, file_prefix
+from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
+from headworks.history.files.writers import same_writers
+from headworks.history.inferred_gaps import ArchiveGaps
+from headworks.history.overlap import unarchived_ranges
+from headworks.history.topic_chunks import IsMissing, OffsetRanges, offset_ranges
+from headworks.model.positions import topic_id
 from headworks.streams.client.dead_letters import Original
 from headworks.streams.client.interface import KafkaClient
+from headworks.streams.client.topic_lookup import id_of
 
 
 class ArchiveSnapshot:

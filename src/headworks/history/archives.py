@@ -19,9 +19,9 @@ from headworks.names import short, split_app
 from headworks.streams.client.interface import KafkaClient
 
 if TYPE_CHECKING:  # these need an extra
-    from headworks.operations.archive_snapshot import ArchiveSnapshot
-    from headworks.stage.archives.original_files import Head
-    from headworks.stage.archives.storage import Storage
+    from headworks.history.files.original_files import Head
+    from headworks.history.files.storage import Storage
+    from headworks.history.snapshot import ArchiveSnapshot
 
 
 def archive_stages(platform: PlatformSpec, kind: str = "") -> dict[str, UnitSpec]:
@@ -54,8 +54,8 @@ class ParquetArchive:
         if extra and not is_installed(extra):
             message = f"cannot read {self._target.shown}: the extra `{extra}` is not installed"
             raise Refused(message, hint=install_command(extra))
-        from headworks.stage.archives.origin import stage_origin
-        from headworks.stage.archives.original_files import file_prefix
+        from headworks.history.files.origin import stage_origin
+        from headworks.history.files.original_files import file_prefix
 
         self._origin = stage_origin(stage)
         self._prefix = file_prefix(group_of(stage.position_name(*split_app(unit.full_name)), self._target))
@@ -64,7 +64,7 @@ class ParquetArchive:
     @contextmanager
     def snapshot(self, period: range) -> Iterator[ArchiveSnapshot]:
         """At least one file. Local files are neither merged nor deleted within the block."""
-        from headworks.operations.archive_snapshot import ArchiveSnapshot
+        from headworks.history.snapshot import ArchiveSnapshot
 
         storage, _ = self._open()
         with storage.reading():
@@ -78,8 +78,8 @@ class ParquetArchive:
     @contextmanager
     def history(self, period: range, cluster: KafkaClient, topic: str) -> Iterator[ArchiveSnapshot]:
         """Like `snapshot`, for continuing in the archive's topic. There may be no files yet."""
-        from headworks.operations.archive_snapshot import ArchiveSnapshot
-        from headworks.stage.archives.file_index import TIME_MIN
+        from headworks.history.files.file_index import TIME_MIN
+        from headworks.history.snapshot import ArchiveSnapshot
 
         storage, head_of = self._open()
         retention = self._target.options.get("retention")

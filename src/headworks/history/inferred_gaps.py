@@ -1,7 +1,7 @@
 """Finds evidence that an archive lacks records from before its latest commit.
 
 Original files have consecutive numbers, the lineage lists the merged and recomputed ones, and the head of a bucket
-counts the files of each date. Read next: `archive_overlap.py`, which finds the records themselves.
+counts the files of each date. Read next: `overlap.py`, which finds the records themselves.
 """
 
 from __future__ import annotations
@@ -11,14 +11,23 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
 
-from headworks.operations.archive_overlap import GROUP_RECORDS, RECORDS_MAX
-from headworks.operations.topics.chunks import OffsetRanges, chunks_in
-from headworks.stage.archives.file_index import TIME_MIN, FileIndex, unreadable
-from headworks.stage.archives.file_names import RECOMPUTED, day_of, day_period, stage_names
-from headworks.stage.archives.lineage import Ends, FileGap, Lineage, date_counts, ends_of, lineage_path, read_lineage
-from headworks.stage.archives.original_files import Head
-from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
-from headworks.stage.kafka.notes import topic_id
+from headworks.history.files.file_index import TIME_MIN, FileIndex, unreadable
+from headworks.history.files.file_names import RECOMPUTED, day_of, day_period, stage_names
+from headworks.history.files.lineage import (
+    Ends,
+    FileGap,
+    Lineage,
+    date_counts,
+    ends_of,
+    lineage_path,
+    read_lineage,
+    written_rows,
+)
+from headworks.history.files.original_files import Head
+from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
+from headworks.history.overlap import GROUP_RECORDS, RECORDS_MAX
+from headworks.history.topic_chunks import OffsetRanges, chunks_in
+from headworks.model.positions import topic_id
 from headworks.streams.client.interface import KafkaClient
 
 
@@ -91,7 +100,7 @@ class ArchiveGaps:
         for number, file in sorted(commits.items()):
             if not previous or number != previous + 1:
                 summary = self._index.summary(file)
-                add_gap(self._ends(file), summary.rows, summary.newest_ms)
+                add_gap(self._ends(file), written_rows(self._storage.footer(file)), summary.newest_ms)
             previous = number
         if head and head.number > previous:
             add_gap(

@@ -15,26 +15,26 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from headworks.connectors.parquet.runtime import maintenance
 from headworks.connectors.parquet.runtime.target import ParquetTarget, create_target
+from headworks.history import overlap
+from headworks.history.files.file_names import DAY_MS, day_of
+from headworks.history.files.merging import Merge
+from headworks.history.files.parquet_columns import Columns
+from headworks.history.files.storage import DirectoryStorage
+from headworks.history.snapshot import ArchiveSnapshot
+from headworks.history.topic_chunks import chunks_in
+from headworks.model.positions import Position
 from headworks.model.stages import StageSpec
-from headworks.operations import archive_overlap
-from headworks.operations.archive_snapshot import ArchiveSnapshot
 from headworks.operations.query import engine
 from headworks.operations.query.scan import ALL_TIME, Scan
 from headworks.operations.query.tables import TableCatalog
-from headworks.operations.topics.chunks import chunks_in
-from headworks.stage.archives import maintenance
-from headworks.stage.archives.file_names import DAY_MS, day_of
-from headworks.stage.archives.merging import Merge
-from headworks.stage.archives.parquet_columns import Columns
-from headworks.stage.archives.storage import DirectoryStorage
-from headworks.stage.interface import Position
-from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.recompute.archive_input import ArchiveInput
 from headworks.stage.recompute.archive_range import ArchiveRange
 from headworks.stage.recompute.messages import Archive
 from headworks.stage.recompute.ranges import TimeRange
 from headworks.streams.client.connect import connect
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
 from support.broker_server import Wire, running
 from support.broker_talk import create
@@ -183,7 +183,7 @@ def test_history_has_every_record_despite_skipped_records_wrong_clocks_and_delet
 
 
 def test_a_complete_archive_is_not_compared_with_its_topic(history, monkeypatch):
-    monkeypatch.setattr(archive_overlap, "RECORDS_MAX", 0)
+    monkeypatch.setattr(overlap, "RECORDS_MAX", 0)
     history.add(6, 5, 20, 4, 3)
     for _ in range(2):
         assert history.read() == ([1, 2, 3, 4, 5], "")
@@ -224,9 +224,9 @@ def test_a_late_record_does_not_hide_the_records_of_omitted_files(history):
 def test_too_many_records_to_compare_are_reported(history, monkeypatch):
     history.add(9, 8, 0, 20)
     history.maintain("retention=5d")
-    monkeypatch.setattr(archive_overlap, "RECORDS_MAX", 4)
+    monkeypatch.setattr(overlap, "RECORDS_MAX", 4)
     assert history.read() == ([1, 2, 3, 4], "")
-    monkeypatch.setattr(archive_overlap, "RECORDS_MAX", 3)
+    monkeypatch.setattr(overlap, "RECORDS_MAX", 3)
     values, warning = history.read()
     assert values == [3, 4] and f"{day_of(ago(20))} to {day_of(ago(0))}" in warning
 

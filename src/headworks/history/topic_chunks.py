@@ -21,9 +21,9 @@ import msgspec
 
 from headworks.connectors.archive_groups import archive_of
 from headworks.errors import Unavailable
-from headworks.operations.topics.records import partitions_of
 from headworks.streams.client.dead_letters import Original, as_original, has_redriven, is_copy, original_of
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch, TopicPartition
+from headworks.streams.client.topic_lookup import partitions_of
 from headworks.streams.log.record_batch import Fields, Record, search_keys, unpack_into
 
 CHUNK_OFFSETS, CHUNK_BYTES_MAX = 32_768, 8 << 20

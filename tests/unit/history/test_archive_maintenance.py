@@ -17,20 +17,22 @@ import pyarrow.parquet as pq
 import pytest
 
 from headworks.connectors.archive_files import is_archive_scratch
+from headworks.connectors.claims import Claim
+from headworks.connectors.parquet.runtime import maintenance
+from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.errors import Corrupt, Unavailable
 from headworks.foundation.file_locks import locked
 from headworks.foundation.timeline import Sample, advance
+from headworks.history.files import day_files, external_sort, file_index, merging
+from headworks.history.files.due_files import expired_files, next_merge
+from headworks.history.files.file_index import FileIndex
+from headworks.history.files.file_names import DAY_MS, day_of
+from headworks.history.files.lineage import lineage_path, read_lineage
+from headworks.history.files.rewrite import Rewrite
+from headworks.history.files.storage import DirectoryStorage
 from headworks.home import Layout
-from headworks.stage.archives import external_sort, file_index, maintenance, merging
-from headworks.stage.archives.file_index import FileIndex
-from headworks.stage.archives.file_names import DAY_MS, day_of
-from headworks.stage.archives.lineage import lineage_path, read_lineage
-from headworks.stage.archives.maintenance import Maintenance, expired_files, next_merge
-from headworks.stage.archives.rewrite import Rewrite
-from headworks.stage.archives.storage import DirectoryStorage
-from headworks.stage.interface import Position
-from headworks.stage.positions.claims import Claim
+from headworks.model.positions import Position
 from headworks.streams.log.record_batch import Record
 from support.routes import route, target_at
 from support.waiting import wait_for
@@ -111,7 +113,7 @@ def test_the_external_sort_is_stable_across_several_levels(tmp_path, monkeypatch
 @pytest.mark.parametrize("seed", range(3))
 def test_merging_keeps_every_value_of_late_and_changing_records(archive, monkeypatch, seed):
     for name, value in (("GROUP_ROWS", 3), ("FILE_GROUPS_MAX", 2), ("REWRITE_ROWS", 2)):
-        monkeypatch.setattr(merging, name, value)
+        monkeypatch.setattr(day_files, name, value)
     chance = random.Random(seed)
 
     def values():
@@ -156,7 +158,7 @@ def test_wrong_device_clocks_do_not_prevent_merging(archive):
 
 
 def test_late_records_do_not_rewrite_a_large_day_or_pile_up_files(archive, monkeypatch):
-    monkeypatch.setattr(merging, "REWRITE_ROWS", 0)
+    monkeypatch.setattr(day_files, "REWRITE_ROWS", 0)
     archive.write(*[ago(3)] * 20)
     for _ in range(4):
         archive.fill(3)
@@ -221,7 +223,7 @@ def test_backups_omit_only_scratch_files(archive):
 
 def test_a_merge_that_loses_rows_or_lacks_space_is_not_committed(archive, monkeypatch):
     archive.fill(5, 5, 0)
-    monkeypatch.setattr(merging, "_groups", lambda tables: (table[1:] for table in tables))
+    monkeypatch.setattr(day_files, "_groups", lambda tables: (table[1:] for table in tables))
     with pytest.raises(Corrupt, match="1 rows instead of 2"):
         archive.maintain()
     monkeypatch.setattr(merging, "SPACE_RATIO", 10**15)
@@ -338,7 +340,7 @@ def test_the_index_spares_footers_and_notices_changes_and_damage(archive, monkey
 
 def test_a_merge_that_repeats_rows_is_not_committed(archive, monkeypatch):
     archive.fill(5, 0)
-    monkeypatch.setattr(merging, "_groups", lambda tables: iter([*tables] * 2))
+    monkeypatch.setattr(day_files, "_groups", lambda tables: iter([*tables] * 2))
     with pytest.raises(Corrupt, match="2 rows instead of 1"):
         archive.maintain()
 
@@ -357,7 +359,7 @@ def test_late_rows_stay_behind_a_merged_file_with_other_types(archive):
     for fields in ({}, {"v": 1}, {"v": 1.5}, {}):
         archive.write(*[ago(5)] * (1 if archive.count else 9), keys=[b"a"], **fields)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(merging, "REWRITE_ROWS", 0 if fields else 100)
+            patch.setattr(day_files, "REWRITE_ROWS", 0 if fields else 100)
             archive.maintain()
     assert [row["n"] for row in archive.rows()] == [*range(12)]
 

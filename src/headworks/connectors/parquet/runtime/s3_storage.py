@@ -1,4 +1,4 @@
-"""The finished files of a stage in a bucket. Read first: `storage.py`."""
+"""The finished files of a stage in a bucket. Read first: `history/files/storage.py`."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from headworks.connectors.claims import Claim, Slot
+from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.errors import Unavailable
-from headworks.stage.archives.bucket import Bucket
-from headworks.stage.archives.file_names import stage_names, tags_after
-from headworks.stage.archives.storage import StoredFile
-from headworks.stage.positions.claims import Claim, Slot
+from headworks.history.files.file_names import stage_names, tags_after
+from headworks.history.files.storage import StoredFile
 
 STATE = "_headworks"  # Spark, Athena and pyarrow skip names with a leading underscore
 TAIL_BYTES = 32_768  # holds most footers

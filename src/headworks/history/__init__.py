@@ -1,0 +1,14 @@
+"""The history of a topic: its archive, and the records that are not archived yet.
+
+The Parquet files are the only source of truth, and no other package lists or reads them.
+
+archives.py       finds the archive of a topic or stage
+snapshot.py       the reader: the archive and the topic at one instant
+inferred_gaps.py  notices files that were deleted or moved; `overlap.py` finds their records in the topic
+topic_chunks.py   reads the topic
+files/            the file formats, merging and expiry
+"""
+
+import os
+
+os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # read on import; the default retains 20 MB more

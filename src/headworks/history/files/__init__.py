@@ -1,0 +1,10 @@
+"""The Parquet files of an archive. The targets that write them are in `headworks/connectors/parquet/`.
+
+file_names.py      the names of a stage's files; `original_files.py` has their contents
+storage.py         lists and opens them; `row_groups.py` reads them, and `backup_listing.py` lists them for a backup
+file_index.py      the time range, keys and columns of each file
+origin.py          the topic that a file is a copy of; `writers.py`: the stage that wrote it
+due_files.py       the files to expire or merge; `expiry_mark.py` records how far retention has deleted
+merging.py         merges files, using `external_sort.py` and `day_files.py`; `lineage.py` records which were merged
+rewrite.py         replaces several files atomically
+"""

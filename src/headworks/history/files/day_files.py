@@ -1,0 +1,61 @@
+"""Writes the rows of one UTC day, sorted by key and time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
+from pathlib import Path
+from typing import BinaryIO
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from headworks.foundation import files
+from headworks.history.files.file_names import DAY_MAX, DAY_MS
+from headworks.history.files.origin import ORIGIN
+
+GROUP_ROWS, GROUP_BYTES = 65_536, 4 << 20  # a reader of one key decodes at least one row group
+FILE_GROUPS_MAX = 256  # and parses one footer
+REWRITE_RATIO, REWRITE_ROWS = 4, 100_000  # existing rows that are rewritten for each new row of a day, and in any case
+
+
+def day_numbers(table: pa.Table) -> pa.ChunkedArray:
+    """The day of each row, counted from 1970 and clamped like `day_of`."""
+    days = pc.divide(table["time"].cast(pa.int64()), DAY_MS)
+    return pc.min_element_wise(pc.max_element_wise(days, 0), DAY_MAX).cast(pa.int32())
+
+
+def rewrite_budget(new_rows: int) -> int:
+    """How many existing rows of a day are worth rewriting, to avoid another file for its new rows."""
+    return max(REWRITE_ROWS, REWRITE_RATIO * new_rows)
+
+
+def write_day(stem: Path, first_number: int, tables: Iterable[pa.Table], origin: str) -> list[Path]:
+    """Write sorted tables to durable files named `STEM-NUMBER`."""
+    groups, paths = _groups(tables), list[Path]()
+    for number, first in enumerate(groups, first_number):
+        paths.append(Path(f"{stem}-{number:09}"))
+        schema = first.schema.with_metadata({ORIGIN: origin})
+        with files.creating(paths[-1], mode=0o666) as file, merged_writer(file, schema) as writer:
+            for group in chain([first], islice(groups, FILE_GROUPS_MAX - 1)):
+                writer.write_table(group)
+    return paths
+
+
+def merged_writer(file: BinaryIO, schema: pa.Schema) -> pq.ParquetWriter:
+    """The timestamps of one key are nearly equidistant, so their differences need few bits."""
+    return pq.ParquetWriter(
+        file,
+        schema,
+        compression="zstd",
+        use_dictionary=[name for name in schema.names if name != "time"],
+        column_encoding={"time": "DELTA_BINARY_PACKED"},
+    )
+
+
+def _groups(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
+    for table in tables:
+        parts = 1 + max(len(table) // GROUP_ROWS, table.nbytes // GROUP_BYTES)
+        rows = -(-len(table) // parts)
+        yield from (table.slice(start, rows) for start in range(0, len(table), rows))

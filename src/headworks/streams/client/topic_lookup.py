@@ -1,0 +1,42 @@
+"""Looks up the partitions and the id of a topic."""
+
+from __future__ import annotations
+
+from headworks.errors import Corrupt, NotFound, Unavailable
+from headworks.streams.client.group_offsets import short_id
+from headworks.streams.client.interface import KafkaClient, TopicPartition
+
+
+def partitions_of(cluster: KafkaClient, name: str) -> list[TopicPartition]:
+    """The partitions of a topic. Raises NotFound, listing the available topics, if it does not exist."""
+    existing = cluster.topics()
+    if name not in existing and (damage := reported_damage(cluster).get(name)):
+        raise Corrupt(damage, hint="run `hw doctor records` for repair instructions")
+    if name not in existing:
+        hint = (
+            f"available topics: {', '.join(sorted(topic for topic in existing if not topic.startswith('__')))}"
+            if existing
+            else ""
+        )
+        raise NotFound(f"cannot find the topic {name}", hint=hint or "declare it under `topics:`", code="no_such_topic")
+    return [(name, part.number) for part in existing[name].partitions]
+
+
+def reported_damage(cluster: KafkaClient) -> dict[str, str]:
+    """The corruption that the embedded broker has reported."""
+    from headworks.streams.broker.problem_reports import damages
+
+    return {} if cluster.home is None else damages(cluster.home)
+
+
+def id_of(client: KafkaClient, name: str) -> tuple[str, int]:
+    """A topic's id and partition count. The id is empty in old clusters."""
+
+    def describe() -> tuple[str, int]:
+        try:
+            topic = client.topics([name])[name]
+        except NotFound as error:  # it may be about to be created
+            raise Unavailable(error.message, hint=error.hint) from error
+        return short_id(topic.id), len(topic.partitions)
+
+    return client.persist(describe)
