@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import random
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,6 +15,7 @@ from headworks.cli.plan_output import plan_lines, plan_response
 from headworks.cli.text import Display
 from headworks.config import Plan, plan
 from headworks.config.differences.compare import changed_definition
+from headworks.config.differences.limits import Limits
 from headworks.config.differences.values import values_of
 from headworks.foundation.redact import MARK, Redactor
 from headworks.model.replication import Definition, ReplicaMember
@@ -20,6 +24,7 @@ from support.config import loaded_from
 
 PIPE = Display(0, None, False, False)
 WEB = "services: {web: {command: [sh], %s}}"
+RULE = "topics: {t: {}}\nalerts: {rules: {hot: {topic: t, %s}}}"
 STAGE = "topics: {t: {}}\nstages: {s: {from: t, to: '%s'}}"
 
 
@@ -67,6 +72,13 @@ def test_known_secrets_are_hidden_under_any_name(tmp_path: Path) -> None:
         ("topics: {t: {retention: %s}}", "forever", "30d", "data"),
         ("topics: {t: {retention: {time: 1d, %s}}}", "", "size: 1GB", "data"),
         ("topics: {t: {retention: forever, compact: %s}}", "false", "true", "data"),
+        (RULE % "when: c > 1, severity: %s", "critical", "warning", "protection"),
+        (RULE % "when: c > %s", "-5", "75", "protection"),
+        (RULE % "when: running and (c > 90 or abs(d) < %s)", "10", "2.5", "protection"),
+        (RULE % "when: c not between %s and 9", "2", "1", "protection"),
+        (RULE % "when: c > 9, until: c < %s", "5", "8", "protection"),
+        (RULE % "when: c > 9, for: %s", "1s", "1m", "protection"),
+        (RULE % "silent_for: %s", "1m", "1h", "protection"),
         ("topics: {%s}", "t: {}", "", "data"),
         (STAGE % "parquet:a/%s", "", "?retention=30d", "data"),
         (STAGE % "sqlite:a?table=t&retention=%s", "52w", "90d", "data"),
@@ -138,3 +150,33 @@ def test_a_replicated_service_shows_its_members_and_settings() -> None:
         (f"services.db.env.TOKEN: {MARK} → {MARK} (changed)", None),
         ("services.db.nodes: a b c → a b", "protection"),
     ]
+
+
+@pytest.mark.parametrize(
+    ("cells", "marked"), [("750,5,1", ["high"]), ("75,0,1", ["low"]), (",5,1", ["high"]), ("70,6,2", [])]
+)
+def test_a_looser_limit_in_a_device_list_is_marked(cells: str, marked: list[str], tmp_path: Path) -> None:
+    for name, row in (("old", "75,5,1"), ("new", cells)):
+        (tmp_path / f"{name}.csv").write_text(f"name,host,high,low,hall\npump.1,a,{row}\npump.2,b,75,5,1\n")
+    stage = "\nstages: {s: {from: 'modbus://*', hosts: 'csv:%s.csv', fields: {c: holding 0 int16}, to: t}}"
+    result = planned(tmp_path, RULE % "when: c > high or c < low" + stage, "old", "new")
+    assert [change.key for change in result.settings if change.risk] == [
+        f"stages.s.hosts.pump.1.{key}" for key in marked
+    ]
+
+
+def test_an_unmarked_limit_misses_no_alarm_in_sqlite() -> None:
+    generator = random.Random(1)
+    comparisons = ["c > {}", "{} >= c", "c between {} and 2", "c not between -2 and {}", "c = {}", "c > 1 - {}"]
+    forms = ["not %s or %s", "%s and not (%s)", "(%s) and %s", "(%s) < (%s)", "iif(%s, 0, %s)", "%s = 0 or %s"]
+    readings = ", ".join(f"({number})" for number in range(-5, 6))
+    unmarked = 0
+    with closing(sqlite3.connect(":memory:")) as database:
+        for _ in range(1000):
+            condition = generator.choice(forms) % tuple(generator.choices(comparisons, k=2))
+            old, new = (condition.format(*generator.choices(range(-3, 4), k=2)) for _ in range(2))
+            if Limits(old).implies(Limits(new)):
+                unmarked += 1
+                missed = f"with t(c) as (values {readings}) select c from t where ({old}) and not ({new})"
+                assert not database.execute(missed).fetchall(), (old, new)
+    assert unmarked > 50

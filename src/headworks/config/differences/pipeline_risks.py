@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Hashable, Iterable, Mapping
+from fnmatch import fnmatchcase
+from functools import cache
 
 from msgspec.structs import replace
 
+from headworks.config.differences.limits import Limits
+from headworks.model.alert_rules import RuleSpec
 from headworks.model.changes import SettingChange
 from headworks.model.specs import UnitSpec
 from headworks.model.stage_graph import capture_before, filtered_replicas, reachable, reaches_replica
 from headworks.names import short
 
 _TRANSFORM_KEY = re.compile(r"(apps\.[^.]+\.)?stages\.[^.]+\.(sql|command|plugin|options|fields|lookup)\b")
+_LIST_CELL = re.compile(r"(?:apps\.[^.]+\.)?stages\.[^.]+\.(?:hosts|tags)\.(?P<device>.+)\.(?P<column>[^.]+)")
 
 
 def with_replica_risk(change: SettingChange, units: Mapping[str, UnitSpec]) -> SettingChange:
@@ -39,6 +44,28 @@ def with_filter_risks(changes: Iterable[SettingChange], units: Mapping[str, Unit
                 marked[index] = replace(change, risk="data", warning=warning)
                 break
     return marked
+
+
+def with_limit_risks(changes: Iterable[SettingChange], units: Mapping[str, UnitSpec]) -> list[SettingChange]:
+    """Mark the cells of device lists whose change may keep a downstream rule, of any app, from raising an alarm."""
+    stages = {name: unit.stage for name, unit in units.items() if unit.stage}
+
+    @cache
+    def rules_after(source: str) -> list[tuple[RuleSpec, Limits]]:
+        rules = (stages[name].rule for name in reachable(stages, [source]))
+        return [(rule, Limits(rule.when)) for rule in rules if rule and rule.notifies]
+
+    def marked(change: SettingChange) -> SettingChange:
+        cell = _LIST_CELL.fullmatch(change.key)
+        if cell is None or change.risk or change.subject not in stages or change.old is None:
+            return change
+        for rule, limits in rules_after(change.subject):
+            watches_device = fnmatchcase(cell["device"], rule.key or "*")
+            if watches_device and not limits.stays_true(cell["column"], change.old, change.new):
+                return replace(change, risk="protection", warning=f"rule {rule.name} may miss alarms of this device")
+        return change
+
+    return [marked(change) for change in changes]
 
 
 class PossibleRenames:

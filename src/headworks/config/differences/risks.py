@@ -9,15 +9,19 @@ from contextlib import suppress
 from functools import cache
 from typing import Any, NamedTuple
 
+from headworks.config.differences.limits import Limits
 from headworks.connectors.table import SCHEMES
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
+from headworks.model.alerts import SEVERITIES
 from headworks.model.changes import Risk
 from headworks.model.specs import UnitSpec
 
 _UNIT = r"(?:services|tasks|stages)\.[^.]+\."
 _PROXY = rf"(?:{_UNIT}proxy|console\.https)\."
 _TOPIC = r"topics\..+\."
+_ALERT_RULE = r"alerts\.rules\.[^.]+\."
+_MISSES_ALARMS = "the rule may miss alarms that it raises now"
 _RETENTION = re.compile(r"[?&]retention=([^&]+)")
 _TLS_CONNECTORS = "|".join(re.escape(name) for name, scheme in SCHEMES.items() if scheme.is_encrypted)
 _ENCRYPTED = re.compile(
@@ -61,6 +65,14 @@ def _gains_items(old: Any, new: Any) -> bool:
 def _narrows_filter(old: Any, new: Any) -> bool:
     """An empty filter selects everything."""
     return bool(new) and (not old or _loses_items(old, new))
+
+
+def _may_hold_less_often(old: Any, new: Any) -> bool:
+    return not Limits(old or "").implies(Limits(new or ""))
+
+
+def _is_less_severe(old: Any, new: Any) -> bool:
+    return SEVERITIES.index(new or "warning") > SEVERITIES.index(old or "warning")
 
 
 def _is_exposed(old: Any, new: Any) -> bool:
@@ -124,10 +136,15 @@ _RULES = (
     _Rule(r"alerts\.routes[^.]*\.(severity|rules)", _narrows_filter, "protection", "the route sends fewer alerts"),
     _Rule(r"alerts\.(heartbeat|remind)", _is_unset, "protection", "is turned off"),
     _Rule(r"alerts\.(failed_)?after", lambda old, new: new > old, "protection", "alerts are raised later"),
-    _Rule(
-        r"alerts\.rules\.[^.]+\.(topic|when|until|for|silent_for|key|by|severity)",
-        _is_changed, "protection", "the rule may miss alarms that it raises now",
-    ),
+    _Rule(rf"{_ALERT_RULE}(topic|by)", _is_changed, "protection", _MISSES_ALARMS),
+    _Rule(rf"{_ALERT_RULE}key", lambda _, new: bool(new), "protection", _MISSES_ALARMS),
+    _Rule(rf"{_ALERT_RULE}labels", _gains_items, "protection", _MISSES_ALARMS),
+    _Rule(rf"{_ALERT_RULE}when", _may_hold_less_often, "protection", _MISSES_ALARMS),
+    _Rule(rf"{_ALERT_RULE}for", lambda old, new: (new or 0) > (old or 0), "protection", _MISSES_ALARMS),
+    _Rule(rf"{_ALERT_RULE}silent_for", lambda old, new: _is_lowered(new, old), "protection", _MISSES_ALARMS),
+    _Rule(rf"{_ALERT_RULE}until", lambda old, new: _may_hold_less_often(new, old), "protection",
+          "alarms may end earlier"),
+    _Rule(rf"{_ALERT_RULE}severity", _is_less_severe, "protection", "alarms become less urgent"),
     _Rule(r"health\.enabled", _is_disabled, "protection", "the machine is no longer monitored"),
     _Rule(r"health\.(disk|memory|cpu|patience)", lambda old, new: (new or 0.9) > (old or 0.9), "protection",
           "problems are reported later"),

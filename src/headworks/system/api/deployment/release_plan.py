@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import msgspec
 
 from headworks.config.differences.adopted_topics import adoption_risks, newly_declared
-from headworks.config.differences.pipeline_risks import with_filter_risks
+from headworks.config.differences.pipeline_risks import with_filter_risks, with_limit_risks
 from headworks.config.planning import Change, plan
 from headworks.core.releases.deployed_apps import release_of, releases_of
 from headworks.core.releases.upgrade_waves import Units, changed_units, restarts, sequences, waves
@@ -62,7 +62,9 @@ async def release_settings(context: ApiContext, old: Release | None, new: Releas
         after = msgspec.structs.replace(after, edition=new.spec.edition)
     applied = context.controller.state.spec
     others = {name: unit for name, unit in applied.units.items() if name not in before.units} if applied else {}
-    return with_filter_risks(await record_plan(context, before, after, app=app), others | after.units)
+    units = others | after.units
+    changes = await record_plan(context, before, after, app=app)
+    return with_limit_risks(with_filter_risks(changes, units), units)
 
 
 async def check_topic_ownership(context: ApiContext, caller: Caller | None, spec: PlatformSpec) -> None:
