@@ -171,7 +171,7 @@ def doubtful_recoveries(outbox: Outbox, failing: Container[str], *, has_lost_sto
 
 
 def needs_message(batch: Sequence[Notice]) -> bool:
-    """The recoveries within a flood are not sent. They are queued only to close their receipts."""
+    """The recoveries within a flood are sent only to pagers. For other destinations, they just close receipts."""
     return any(notice.kind != "AlertSolved" or not notice.alert.problem.group for notice in batch)
 
 

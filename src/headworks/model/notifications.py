@@ -45,6 +45,7 @@ class Outbox(Struct):
     announced: dict[str, Alert] = field(default_factory=dict)
     queue: list[Notice] = field(default_factory=list)
     receipts: dict[str, Receipt] = field(default_factory=dict)
+    origin: str = ""  # identifies a standalone platform to a pager, even after it or its host is renamed
 
 
 class PeerOutbox(Struct, frozen=True):

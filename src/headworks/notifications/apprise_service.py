@@ -1,4 +1,4 @@
-"""Sends an alert through Apprise, which supports Telegram, SMS gateways and paging services.
+"""Sends an alert through Apprise, which supports Telegram, SMS gateways and many chats.
 
 Apprise runs in a child process: it loads all its plugins, and takes its proxy and CAs from the environment. Its own
 messages may quote credentials, so they are discarded.
@@ -12,21 +12,27 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from typing import Any
 
 from headworks import extras
 from headworks.foundation.outbound import Outbound
+from headworks.notifications.chat_text import inert
 from headworks.notifications.delivery import Undelivered
 from headworks.notifications.message import Alert
 
-INVALID_URL = 3  # the child's exit status
+INVALID_URL, NOTHING_SENT = 3, 4  # the child's exit statuses
+SMS_CHARS_MAX = 160
+VERBATIM_SCHEMES = ("json", "xml", "form", "mqtt", "mailto", "syslog", "rsyslog")  # prefixes; these are not chats
+LOCAL_SCHEMES = ("dbus", "kde", "qt", "glib", "gio", "gnome", "macosx", "windows", "syslog", "blink1")
+NETWORK_EVENTS = {"socket.connect", "socket.sendto", "socket.sendmsg", "subprocess.Popen"}
 
 
 def send(url: str, alert: Alert, outbound: Outbound, timeout_s: float) -> None:
     """Make one attempt, with only titles and links: text messages and pagers have little room."""
     if not extras.is_installed("apprise"):
         raise Undelivered("Apprise is not installed", hint=f"run `{extras.install_command('apprise')}`")
-    body = "\n".join(line for item in alert.items for line in (item.title, item.link) if line)
-    request = json.dumps([url, f"{alert.platform}@{alert.host}", body, _notify_type(alert)]).encode()
+    items = [(item.title, item.link or "") for item in alert.items]
+    request = json.dumps([url, f"{alert.platform}@{alert.host}", items, _notify_type(alert)]).encode()
     with tempfile.TemporaryDirectory() as directory:
         environment = {**os.environ, **outbound.variables(os.environ, Path(directory))}
         command = [sys.executable, "-P", "-m", __name__]
@@ -39,6 +45,8 @@ def send(url: str, alert: Alert, outbound: Outbound, timeout_s: float) -> None:
     hint = "run `apprise -vv -b test URL` for details"
     if child.returncode == INVALID_URL:
         raise Undelivered("Apprise does not accept the URL", hint=hint)
+    if child.returncode == NOTHING_SENT:
+        raise Undelivered("Apprise reported success, but sent nothing", hint=hint, is_refusal=True)
     if child.returncode:  # an outage and a refusal look the same
         raise Undelivered("Apprise could not deliver the message", hint=hint, again=True, is_refusal=True)
 
@@ -49,14 +57,27 @@ def _notify_type(alert: Alert) -> str:
     return next((name for severity, name in types.items() if severity in severities), "success")
 
 
+def _may_be_chat(service: Any) -> bool:
+    """A zero-width space would halve the capacity of an SMS, and change the text that a program receives."""
+    is_sms = 0 < service.body_maxlen <= SMS_CHARS_MAX
+    return not is_sms and not service.url().startswith(VERBATIM_SCHEMES)
+
+
 def _main() -> int:
     import apprise
 
-    url, title, body, notify_type = json.load(sys.stdin)
+    url, title, items, notify_type = json.load(sys.stdin)
     services = apprise.Apprise()
     if not services.add(url):
         return INVALID_URL
-    return 0 if services.notify(body, title, notify_type, body_format="text") else 1
+    if any(_may_be_chat(service) for service in services):
+        items = [(inert(text), link) for text, link in items]
+    body = "\n".join(line for item in items for line in item if line)
+    events = set[str]()
+    sys.addaudithook(lambda event, _: events.add(event))  # plugins also report success for a message that they skip
+    if not services.notify(body, title, notify_type, body_format="text"):
+        return 1
+    return 0 if events & NETWORK_EVENTS or url.lower().startswith(LOCAL_SCHEMES) else NOTHING_SENT
 
 
 if __name__ == "__main__":

@@ -19,6 +19,8 @@ import msgspec
 
 from headworks.errors import Refused
 from headworks.foundation.addresses import is_loopback
+from headworks.notifications.apprise_pagers import ENDPOINTS, parse_pager
+from headworks.notifications.pagers import PAGERS, PagerDestination
 
 Encryption = Literal["none", "starttls", "tls"]
 MAIL_PORTS = {"none": 25, "starttls": 587, "tls": 465}
@@ -65,14 +67,18 @@ class AppriseDestination(NamedTuple):
     url: str
 
 
-def parse_destination(url: str) -> MailDestination | WebDestination | AppriseDestination:
+Destination = MailDestination | WebDestination | PagerDestination | AppriseDestination
+
+
+def parse_destination(url: str) -> Destination:
     """Raise Refused for an invalid URL."""
     if len(url) > URL_CHARS_MAX:
         raise Refused(f"the URL is longer than {URL_CHARS_MAX} characters")
     if not url.isascii() or not url.isprintable() or " " in url:
         raise Refused("the URL contains characters that must be percent-encoded")
     if url.startswith(APPRISE):
-        return AppriseDestination(url.removeprefix(APPRISE))
+        url = url.removeprefix(APPRISE)
+        return parse_pager(url) or AppriseDestination(url)
     try:
         parts = urlsplit(url)
         is_valid = bool(parts.hostname) and parts.port != 0 and bool((parts.hostname or "").encode("idna"))
@@ -83,6 +89,26 @@ def parse_destination(url: str) -> MailDestination | WebDestination | AppriseDes
     return _parse_web(parts) if parts.scheme.startswith("http") else _parse_mail(parts)
 
 
+def recipient_name(written: str) -> str:
+    """Name a configured URL for operators, without its credentials or path. Empty if it reveals nothing."""
+    if secret := re.match(rf"(?:{APPRISE})?\$\{{secret:([^}}]+)\}}", written):
+        return secret[1]
+    try:
+        destination = parse_destination(re.sub(r"\$\{[^}]*\}", "hidden", written))
+    except Refused:
+        return ""
+    match destination:
+        case MailDestination():
+            return f"mail to {', '.join(destination.recipients)}"
+        case WebDestination(format="json" | "text"):
+            return f"webhook at {urlsplit(destination.url).hostname}"
+        case WebDestination():
+            return destination.format
+        case PagerDestination():
+            return destination.service
+    return ""
+
+
 def format_for(url: str) -> str:
     """The format of a known service, by its host; `json` for others."""
     parts = urlsplit(url)
@@ -91,7 +117,15 @@ def format_for(url: str) -> str:
     return "slack" if form == "discord" and parts.path.endswith("/slack") else form  # its Slack-compatible endpoint
 
 
-def _parse_web(parts: SplitResult) -> WebDestination:
+def _pager_at(url: str) -> str:
+    """Only these exact endpoints are pagers: other paths of their hosts accept any JSON."""
+    for service, regions in ENDPOINTS.items():
+        if url.rstrip("/") in regions.values():
+            return "opsgenie" if service == "jira" else service
+    return ""
+
+
+def _parse_web(parts: SplitResult) -> WebDestination | PagerDestination:
     options, headers = _parse_options(parts.fragment, ("format", "token", "ca"), "#"), {}
     url = parts._replace(netloc=parts.netloc.rpartition("@")[2], fragment="").geturl()
     if "token" in options:
@@ -101,8 +135,13 @@ def _parse_web(parts: SplitResult) -> WebDestination:
     elif "@" in parts.netloc:
         login = f"{unquote(parts.username or '')}:{unquote(parts.password or '')}"
         headers["Authorization"] = f"Basic {base64.b64encode(login.encode()).decode()}"
-    if (form := options.get("format") or format_for(url)) not in FORMAT_NAMES:
-        raise Refused("the URL has an unknown `format`", hint=f"allowed: {', '.join(FORMAT_NAMES)}")
+    form = options.get("format") or _pager_at(url) or format_for(url)
+    if form in PAGERS:
+        if "token" not in options:
+            raise Refused("a pager needs its integration key", hint="add the option `#token=${secret:NAME}`")
+        return PagerDestination(form, url, options["token"], options.get("ca", ""))
+    if form not in FORMAT_NAMES:
+        raise Refused("the URL has an unknown `format`", hint=f"allowed: {', '.join((*FORMAT_NAMES, *PAGERS))}")
     return WebDestination(url, headers, form, options.get("ca", ""))
 
 

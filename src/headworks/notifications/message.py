@@ -60,6 +60,7 @@ class Item(msgspec.Struct, frozen=True):
     severity: str | msgspec.UnsetType = msgspec.UNSET
     link: str | msgspec.UnsetType = msgspec.UNSET  # to the console
     keys: list[str] | msgspec.UnsetType = msgspec.UNSET  # all new devices of a digest
+    labels: dict[str, str] | msgspec.UnsetType = msgspec.UNSET  # of the device
 
 
 class Alert(msgspec.Struct, frozen=True):
@@ -142,6 +143,7 @@ def _summarize_events(records: Sequence[Record], home: str) -> Item:
         fix=_sanitized(str(advice.get("fix", ""))) if kind in OPEN_ALERTS else "",
         severity=advice.get("severity", msgspec.UNSET),
         link=newest.get("link") or msgspec.UNSET,
+        labels=newest.get("labels") or msgspec.UNSET,
     )
 
 

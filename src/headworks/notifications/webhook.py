@@ -17,8 +17,9 @@ import msgspec
 from headworks.errors import Unavailable
 from headworks.foundation.http_session import HttpSession, Response, Untrusted, split_url
 from headworks.foundation.outbound import DIRECT, Outbound
+from headworks.notifications.chat_text import inert
 from headworks.notifications.delivery import Undelivered
-from headworks.notifications.message import Alert, details, short_forms, text_of
+from headworks.notifications.message import Alert, Item, details, short_forms, text_of
 from headworks.notifications.trust import TRUST_HINT, client_context
 
 RESPONSE_BYTES_MAX = 300
@@ -33,15 +34,20 @@ def _escaped(text: str) -> str:
 
 
 def _title(text: str) -> str:
-    """Mattermost reads mentions and Markdown links in this format. A zero-width space disarms them."""
-    return re.sub(r"((?<!\w)@(?=\w)|\](?=\())", "\\1\u200b", _escaped(text))
+    return _escaped(inert(text))
+
+
+def _code_block(item: Item) -> str:
+    """Slack links addresses even here. Commands and the output of a run stay intact, so that they can be copied."""
+    if not item.run:
+        item = msgspec.structs.replace(item, output=[inert(line) for line in item.output])
+    return "```" + _escaped(details(item)).replace("```", "` ` `") + "```"
 
 
 def _slack_payload(alert: Alert) -> dict[str, Any]:
     parts = [f"*{_title(alert.subject)}*"]
     for item in alert.items:
-        lines = _escaped(details(item)).replace("```", "` ` `")  # which would end the block
-        parts.append(f"*{_title(item.title)}*\n```{lines}```")
+        parts.append(f"*{_title(item.title)}*\n{_code_block(item)}")
         parts += [f"<{_escaped(item.link)}|Open in the console>"] if item.link else []
     parts += [f"… and {alert.more} more units"] if alert.more else []
     return {"text": "\n".join(parts)}
@@ -110,21 +116,21 @@ FORMATS: Mapping[str, Format] = {
 
 
 class Webhook:
-    """One message to one URL. Without an alert, it is the GET request of a heartbeat."""
+    """One message, or its encoded body, to one URL. Without either, it is the GET request of a heartbeat."""
 
     def __init__(
         self,
         url: str,
         headers: Mapping[str, str],
         form: str,
-        alert: Alert | None,
+        alert: Alert | bytes | None,
         *,
         ca: str = "",
         outbound: Outbound = DIRECT,
     ) -> None:
         self._url, self._ca, self._outbound = url, ca, outbound
         self._host = urlsplit(url).netloc
-        self._body = None if alert is None else FORMATS[form].encode(alert)
+        self._body = FORMATS[form].encode(alert) if isinstance(alert, Alert) else alert
         content = {} if alert is None else {"Content-Type": FORMATS[form].content_type}
         all_headers = {**content, "User-Agent": "headworks", **headers}
         self._headers = {name.title(): value for name, value in all_headers.items()}

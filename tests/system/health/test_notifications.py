@@ -10,6 +10,9 @@ import time
 
 import pytest
 
+from headworks.client import Client
+from headworks.operations.topics.connection import connected
+from headworks.streams.log.record_batch import Record
 from support.certificates import self_signed
 from support.cli import Site, site
 from support.disks import mounted, unwritable_store
@@ -66,6 +69,33 @@ def test_each_destination_receives_an_alert_and_its_recovery_once() -> None:
         assert test.code == 1 and "✓ destination 2: sent" in test.out and "gone@example.org: 550" in test.out
         assert "p@ss" not in here.hw("status", "--json").out + here.hw("config").out
         assert "alerts" in here.hw("secret", "ls").out
+
+
+@pytest.mark.slow
+def test_a_pager_has_one_incident_for_each_alarm_of_a_flood() -> None:
+    with site() as here, http_server() as pager:
+
+        def send(numbers: range, celsius: int) -> None:
+            records = [Record(b"oven-%d" % number, b'{"celsius": %d}' % celsius) for number in numbers]
+            with connected(Client(here.home)) as (cluster, _):
+                cluster.producer().append("ovens", records)
+
+        def incidents() -> set[str]:
+            newest = {post.body["dedup_key"]: post.body for post in list(pager.posts)}
+            alerts = (event["payload"]["custom_details"]["alert"] for event in newest.values() if "payload" in event)
+            return {alert for alert in alerts if "oven" in alert}
+
+        (key := here.folder / "key").touch(0o600)
+        key.write_text("integration-key")
+        url = f"{pager.url}/#format=pagerduty&token=${{file:{key}}}"
+        rules = "{hot: {topic: ovens, when: celsius > 250}}"
+        start(here, f"topics: {{ovens: {{}}}}\nalerts: {{after: 1s, to: '{url}', rules: {rules}}}")
+        here.until("alert-hot", "ready")
+        send(range(35), 280)
+        wait_for(lambda: len(incidents()) == 35, "the incidents")
+        here.hw("debug", "system", "restart").good()
+        send(range(1, 35), 180)
+        wait_for(lambda: incidents() == {"rule:hot:oven-0"}, "the recoveries")
 
 
 def test_an_alert_outlasts_an_unreachable_receiver_and_a_restart_of_the_platform() -> None:

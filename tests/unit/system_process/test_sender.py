@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
 from headworks.foundation.redact import Redactor
 from headworks.model.alerts import Alert, Problem
 from headworks.model.notifications import Notice
+from headworks.notifications.chat_text import inert
 from headworks.notifications.delivery import Undelivered
+from headworks.notifications.destinations import recipient_name
 from headworks.notifications.webhook import FORMATS
 from headworks.system.notifications import sender
 from support.receivers import http_server
@@ -29,6 +33,33 @@ def test_every_format_links_to_the_alert_outside_code_blocks(tmp_path, name):
 def test_a_device_cannot_mention_or_link_in_a_chat(tmp_path):
     body = FORMATS["slack"].encode(message(tmp_path, "@channel [a](b)")).decode()
     assert "channel" in body and "@channel" not in body and "](" not in body
+
+
+@pytest.mark.parametrize("text", ["_@here_", "@**all**", "<!channel>", "<users/all>", "http://10.0.0.1", "a.example"])
+def test_mentions_and_addresses_become_inert_but_look_the_same(text):
+    assert inert(text) != text and inert(text).replace("\u200b", "") == text
+    assert inert("pump-1@edge: 1.5 < 2.5 bar. Stop") == "pump-1@edge: 1.5 < 2.5 bar. Stop"
+
+
+def test_a_device_cannot_mention_or_link_through_apprise(tmp_path):
+    with http_server() as chat:
+        url = f"apprise:{chat.url.replace('http', 'mmost')}/token"
+        sender.send(tmp_path, url, message(tmp_path, "@channel [a](http://b)"), set())
+    assert chat.posts[0].body["text"].splitlines()[-2:] == ["@\u200bchannel [a]\u200b(http:\u200b//b)", LINK]
+
+
+def test_a_message_that_apprise_skips_is_not_delivered(tmp_path, monkeypatch):
+    skip = "from apprise.plugins.custom_json import NotifyJSON\nNotifyJSON.send = lambda *_, **__: True\n"
+    (tmp_path / "sitecustomize.py").write_text(skip)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    with http_server() as receiver, pytest.raises(Undelivered, match="sent nothing"):
+        sender.send(tmp_path, f"apprise:{receiver.url.replace('http', 'json')}", message(tmp_path), set())
+
+
+def test_recipients_are_named_without_credentials():
+    assert recipient_name("apprise:${secret:night-shift}") == "night-shift"
+    assert recipient_name("smtp://me:${secret:mail}@relay?to=a@example.org") == "mail to a@example.org"
+    assert recipient_name("https://chat.example/token") == "webhook at chat.example"
 
 
 def test_apprise_sends_to_the_url_in_a_file(tmp_path):

@@ -70,6 +70,7 @@ class Alerts(AppAlerts):
         default=[],
         description="A URL or a list of URLs that receive every alert, reminder and recovery: `https://HOST/PATH` for "
         "a webhook, or `smtp://USER:${secret:NAME}@HOST?to=ADDRESS` for mail. `${secret:NAME}` can hold a whole URL. "
+        "PagerDuty and Opsgenie take the URL of their API with `#token=${secret:NAME}`. "
         "`apprise:${secret:NAME}` sends to the Apprise URL in that secret. "
         "In a cluster, servers without this key use the destinations of the others.",
     )

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import socket
 import time
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -21,6 +22,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.config.known_secrets import KnownSecrets
+from headworks.config.secret_files import SecretFiles
 from headworks.core import notifications
 from headworks.core.notification_routes import destination_name, escalates, receives_warnings, withheld
 from headworks.core.refused_notices import Refusals
@@ -34,6 +36,7 @@ from headworks.model.notifications import Notice, Outbox, PeerOutbox, destinatio
 from headworks.model.specs import AlertSettings
 from headworks.names import on_node, split_node
 from headworks.notifications.delivery import Undelivered
+from headworks.notifications.destinations import recipient_name
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat, start_task
 from headworks.system.nodes.peers import Question, decode_response
@@ -77,6 +80,7 @@ class Notifier:
     def __init__(self, context: SystemContext, secrets: KnownSecrets) -> None:
         self._context, self._secrets, self._home = context, secrets, Path(context.home)
         self.cluster = ClusterDestinations(context)
+        self.on_delivered: list[Callable[[str, Sequence[Notice]], None]] = []  # with the name of the destination
         self._destinations: dict[str, _Destination] = {}
         self._workers: dict[str, asyncio.Task[None]] = {}
         self._saved = _load(self._home)
@@ -284,40 +288,65 @@ class Notifier:
     async def _send(self, destination: _Destination, batch: list[Notice]) -> None:
         if destination.reached:  # finish the mail that some recipients already have
             batch = destination.batch
-        elif not notifications.needs_message(batch):
+        is_digest = bool(batch[0].alert.problem.group) and await self._takes_digests(destination.url)
+        if is_digest and not notifications.needs_message(batch):
             notifications.record_delivery(destination.outbox, batch, time.time())
             return
         destination.batch = batch
         is_brief = destination.refusals.needs_brief(batch)
-        destination.error = error = await self._attempt(destination.url, batch, destination.reached, is_brief=is_brief)
+        origin = self._origin(destination.outbox)
+        error = await self._attempt(destination.url, batch, destination.reached, origin, is_brief=is_brief)
+        destination.error = error
         if error is None or (destination.reached and not error.again):  # a rejected recipient blocks no other
             notifications.record_delivery(destination.outbox, batch, time.time())
             destination.failures, destination.reached = 0 if error is None else FAILURES_TOLERATED + 1, set()
             destination.refusals.accepted(batch)
             destination.parked_until = 0.0
-            if batch[0].alert.problem.group:
+            sent = [notice for notice in batch if not is_digest or notice.kind != "AlertSolved"]
+            for listener in self.on_delivered:
+                listener(recipient_name(destination.url) or destination_name(self._settings, destination.url), sent)
+            if is_digest:
                 destination.digest_at = time.monotonic() + min(self._settings.after_s, DIGEST_S_MAX)
         else:
             _record_failure(destination, batch, error)
         self._report()
 
-    async def _attempt(
-        self, url: str, batch: list[Notice], reached: set[str], *, is_brief: bool = False
-    ) -> Undelivered | None:
-        """Send a batch, after removing the notices for which the destination's format has no room."""
-        spec, identity = self._context.controller.state.spec, self._context.nodes.identity
-        platform = spec.name if spec else identity.platform if identity else ""
-        links = {"console": self.cluster.console_url, "node": identity.name if identity else ""}
-
-        def work() -> None:
-            from headworks.notifications.message import brief_form
+    async def _takes_digests(self, url: str) -> bool:
+        def work() -> bool:
             from headworks.system.notifications import sender
 
-            message = sender.compose(self._home, platform, batch, self._secrets.redactor(), **links)
-            if (count := sender.items_that_fit(self._home, url, message)) < len(message.items):
-                del batch[count:]
-                message = sender.compose(self._home, platform, batch, self._secrets.redactor(), **links)
-            sender.send(self._home, url, brief_form(message) if is_brief else message, reached)
+            return sender.takes_digests(self._home, url)
+
+        return await asyncio.to_thread(work)
+
+    @property
+    def _platform(self) -> str:
+        spec, identity = self._context.controller.state.spec, self._context.nodes.identity
+        return spec.name if spec else identity.platform if identity else ""
+
+    def _origin(self, outbox: Outbox) -> str:
+        """Empty in a cluster, which is identified by its CA: any server may resolve an incident of another."""
+        if self._context.nodes.identity is not None:
+            return ""
+        if not outbox.origin:
+            outbox.origin = f"{self._platform}@{socket.gethostname()}:{self._home}"
+        return outbox.origin
+
+    async def _attempt(
+        self, url: str, batch: list[Notice], reached: set[str], origin: str, *, is_brief: bool = False
+    ) -> Undelivered | None:
+        """Send a batch, after removing the notices for which the destination has no room."""
+        identity = self._context.nodes.identity
+        node = identity.name if identity else ""
+        platform = self._platform
+        console = self.cluster.console_url
+
+        def work() -> None:
+            from headworks.system.notifications.sender import Sender
+
+            scope = origin or SecretFiles(self._context.home).new_lineage()
+            sender = Sender(self._home, platform, self._secrets.redactor(), console, node, scope)
+            sender.deliver(url, batch, reached, is_brief=is_brief)
 
         if (error := await attempt(work)) is None:
             self._untested.discard(destination_id(url))
@@ -330,7 +359,8 @@ class Notifier:
         problem = Problem("test:notifications", "this is a test of the notifications", command="hw status")
         sample = [Notice("AlertRaised", Alert(problem, now, now, now, taken_by="test"), problem.text, now)]
         urls = self._settings.to
-        errors = await asyncio.gather(*(self._attempt(url, sample, set()) for url in urls))
+        origin = f"test at {now}"  # pages again, even if the incident of the last test is still open
+        errors = await asyncio.gather(*(self._attempt(url, sample, set(), origin) for url in urls))
         for url, error in zip(urls, errors, strict=True):
             if (destination := self._destinations.get(destination_id(url))) is None:
                 continue
