@@ -28,6 +28,7 @@ READ_ONLY = frozenset({
     "releases", "requests", "schema-registry", "secret ls", "service export", "service fetch", "service ls", "sessions",
     "stage try", "status", "store get", "store ls", "store watch", "test", "topic describe", "topic export",
     "topic lag", "topic limits", "topic ls", "topic tail", "validate", "values get", "values ls", "values watch",
+    "values devices",
     "version", "versions", "volume ls", "why",
 })  # fmt: skip
 # The endpoints that these call record their changes. For any other change, they call `record_change`.

@@ -110,6 +110,7 @@ class AlertShape(TypedDict):
     state: str
     silence: SilenceShape | None
     reading: AlarmReading | None
+    labels: dict[str, str]
 
 class Alerts(TypedDict):
     alerts: list[AlertShape]
@@ -213,6 +214,9 @@ class Condition(TypedDict):
     since_at: float
     node: str
     severity: str
+    labels: dict[str, str]
+    devices: DeviceGroup | None
+    group: str
 
 class Config(TypedDict):
     digest: str
@@ -247,6 +251,45 @@ class Dependency(TypedDict):
     app: str
     name: str
     node: str
+
+class Device(TypedDict):
+    key: str
+    topic: str
+    stage: str
+    source: str
+    running: bool
+    at: float
+    quality: str
+    readings: list[DeviceReading]
+    node: str
+    state: str
+    reason: str
+    interval_s: float
+    labels: dict[str, str]
+
+class DeviceGroup(TypedDict):
+    keys: list[str]
+    count: int
+    values: dict[str, list[str]]
+
+class DeviceReading(TypedDict):
+    field: str
+    value: float | int | bool | str | None
+    unit: str
+    at: float
+    quality: str
+    state: str
+
+class Devices(TypedDict):
+    devices: list[Device]
+    total: int
+    omitted: int
+    now: float
+    states: dict[str, int]
+    labels: dict[str, list[str]]
+    schema: str
+    node: NotRequired[str]
+    unreachable: NotRequired[list[Unreachable]]
 
 class Disk(TypedDict):
     used_bytes: int
@@ -967,6 +1010,7 @@ class SilenceShape(TypedDict):
     note: str
     node: str
     state: str
+    labels: list[str]
 
 class Silences(TypedDict):
     silences: list[SilenceShape]
@@ -1047,6 +1091,7 @@ class TargetState(TypedDict):
     missed: dict[str, int]
     missed_warning: str
     advice: str
+    is_device_warning: bool
 
 class Topics(TypedDict):
     bootstrap: str
@@ -1179,6 +1224,7 @@ class Value(TypedDict):
     quality: str
     by: str
     seq: int
+    state: NotRequired[str]
 
 class Values(TypedDict):
     values: list[Value]

@@ -70,7 +70,7 @@ def judge(
             if subject in alerts:
                 solved[subject] = reason
     current = {**alerts, **raised}
-    silenced = {id for id in current if findings.silences.find(id)}
+    silenced = {id for id, alert in current.items() if findings.silences.find(id, problems.get(id, alert.problem))}
     groups = complete_groups(current)  # with recovering members, since the shared condition ends slightly later
     silenced |= {group for group, members in groups.items() if silenced.issuperset(members)}
     attended = attended_groups(current)
@@ -123,10 +123,10 @@ def _change(
 ) -> AlertChange | None:
     is_silenced = problem.about in silenced
     if alert.is_silenced and not is_silenced:
-        silence = expired.find(problem.about)  # its end is the same on all servers, unlike the time of this check
+        silence = expired.find(problem.about, problem)  # its end is the same on all servers, unlike this check's time
         return AlertChange(problem, False, (silence.ended_at or silence.until_at) if silence else now.wall)
     updated = replace(alert.problem, severity=problem.severity, kind=problem.kind, group=problem.group)
-    updated = replace(updated, is_standby=problem.is_standby)
+    updated = replace(updated, is_standby=problem.is_standby, labels=problem.labels, devices=problem.devices)
     return None if (updated, is_silenced) == (alert.problem, alert.is_silenced) else AlertChange(updated, is_silenced)
 
 

@@ -7,6 +7,7 @@ from fnmatch import fnmatchcase
 from math import inf
 
 from headworks.core.alerts import attended_groups, complete_groups
+from headworks.model.alert_controls import has_labels
 from headworks.model.alert_rules import split_alarm_id
 from headworks.model.alerts import Alert, Problem
 from headworks.model.specs import AlertRoute, AlertSettings
@@ -20,8 +21,9 @@ def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now
     routes = _routes_to(settings, url)
     attended, waiting = attended_groups(alerts), dict[str, float]()
     groups = complete_groups(alerts)
+    delays_s = _delays_s(routes, alerts)
     for id, alert in alerts.items():
-        delay_s = _delay_s(routes, alert.problem)
+        delay_s = delays_s[id]
         members = (alerts[member] for member in groups.get(id, ()))
         unattended = [item for item in members if not (item.taken_by or item.is_silenced)] or [alert]
         age_s = now - min(max(item.raised_at, item.resumed_at) for item in unattended)
@@ -60,12 +62,24 @@ def _routes_to(settings: AlertSettings, url: str) -> list[AlertRoute]:
     return [route for route in settings.routes if url in route.to] or [AlertRoute((url,))]
 
 
+def _delays_s(routes: list[AlertRoute], alerts: Mapping[str, Alert]) -> dict[str, float]:
+    """The shared alert of a flood has no labels, so it follows its members. Only it reports their recovery."""
+    delays_s = {id: _delay_s(routes, alert.problem) for id, alert in alerts.items()}
+    by_label = [route for route in routes if route.labels]
+    for alert in alerts.values() if by_label else ():
+        if (group := alert.problem.group) in delays_s:
+            delays_s[group] = min(delays_s[group], _delay_s(by_label, alert.problem))
+    return delays_s
+
+
 def _delay_s(routes: list[AlertRoute], problem: Problem) -> float:
     return min((route.escalate_after_s for route in routes if _matches(route, problem)), default=inf)
 
 
 def _matches(route: AlertRoute, problem: Problem) -> bool:
     if route.severity and problem.severity not in route.severity:
+        return False
+    if route.labels and not has_labels(problem, route.labels, on_all_devices=False):
         return False
     if not route.rules:
         return True

@@ -10,6 +10,8 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
+from headworks.model.devices import DeviceGroup, Labels
+
 Severity = Literal["critical", "warning", "info"]
 SEVERITIES = ("critical", "warning", "info")
 
@@ -31,6 +33,8 @@ class Problem(msgspec.Struct, frozen=True):
     kind: str = ""  # of its condition
     group: str = ""  # in a flood, the condition that stands for this problem and others, such as `rule:hot:+`
     is_standby: bool = False  # taken over from an unavailable server, so it is sent only as an escalation
+    labels: Labels = {}  # of its device, or those that all its `devices` share
+    devices: DeviceGroup | None = None  # behind a failed gateway, broker or stage
 
 
 class AlertChange(msgspec.Struct, frozen=True):

@@ -20,6 +20,7 @@ from itertools import islice
 import msgspec
 from msgspec.structs import replace
 
+from headworks.model.devices import DeviceGroup, Labels
 from headworks.model.merged_response import with_node_suffix
 from headworks.names import app_of, on_node
 
@@ -75,6 +76,9 @@ class Kind(StrEnum):
     input](../devices/live-sources.md#missed-input), its result may be wrong, or it has [left the shared
     worker](../pipelines/tuning.md#worker-restarts). ID: `stage-delay:UNIT`, `stage-missed:UNIT`, `stage-warning:UNIT`,
     `stage-query:UNIT`, `stage-worker`."""
+    DEVICE = "device"
+    """A [device or a gateway](../devices/states.md#alerts) has failed. ID: `device:UNIT:KEY`,
+    `gateway:UNIT:ADDRESS`."""
     RULE = "rule"
     """The data violates an [alert rule](../devices/alert-rules.md). ID: `rule:NAME:KEY`."""
     DEAD_LETTERS = "dead-letters"
@@ -122,6 +126,9 @@ class Condition(msgspec.Struct, frozen=True):
     since_at: float = 0.0  # set by the registry
     node: str = ""  # empty for this node and for the cluster
     severity: str = ""  # of a rule; other alerts are critical if `failed`, and otherwise warnings
+    labels: Labels = {}  # of its device, or those that all its `devices` share
+    devices: DeviceGroup | None = None  # behind a failed gateway, broker or stage
+    group: str = ""  # in a flood, the ID of the condition that is listed in its place
 
     def concerns(self, unit: str) -> bool:
         """Whether the condition is relevant to a unit of this node, given by its full name."""
@@ -174,11 +181,17 @@ class ConditionRegistry:
 
     def all(self) -> list[Condition]:
         """All conditions, failures first. Of two with the same ID, the more specific one is listed."""
-        listed = (condition for conditions in self._by_component.values() for condition in conditions)
+        listed = (
+            condition for conditions in self._by_component.values() for condition in conditions if not condition.group
+        )
         unique: dict[str, Condition] = {}
         for condition in sorted(listed, key=lambda item: (item.pending, not item.failed, item.kind == Kind.HEALTH)):
             unique.setdefault(condition.id, condition)
         return list(unique.values())
+
+    def grouped(self) -> list[Condition]:
+        """The members of floods. They raise alerts but are not listed, so that the status stays short."""
+        return [condition for conditions in self._by_component.values() for condition in conditions if condition.group]
 
     def is_stale(self, id: str) -> bool:
         """Whether a component currently cannot determine if this condition holds."""

@@ -21,6 +21,7 @@ if TYPE_CHECKING:  # every `hw` command imports this module, and most need no sp
 
 RUNS = frozenset({"starting", "ready", "degraded", "reloading", "stopping", "backoff", "retrying", "unknown"})
 LISTED_MAX = 10
+SELECTORS_MAX, SELECTOR_CHARS_MAX = 20, 210  # in one selection of devices
 _LABEL = re.compile(r"(!?)\s*([^\s!=,()]+)\s*(?:(!?)==?\s*(.*))?", re.DOTALL)
 _NEXT_SELECTOR = re.compile(r",\s*!?[^\s!=,()]+\s*!?=")
 
@@ -33,7 +34,7 @@ class Selector(NamedTuple):
 
     def fits(self, name: str, labels: Mapping[str, str]) -> bool:
         """Whether a unit or instance with these labels is selected."""
-        return self.app in (None, app_of(name)) and all(read_label(text).fits(labels) for text in self.labels)
+        return self.app in (None, app_of(name)) and fits_labels(self.labels, labels)
 
     def __str__(self) -> str:
         return " and ".join([*self.labels, *([f"app {self.app}"] if self.app else [])])
@@ -65,6 +66,27 @@ def read_label(text: str) -> WantedLabel:
         hint = "use `-l team=data`, `-l team!=data`, `-l team` or `-l '!team'`; repeat `-l` for each label"
         raise Refused(f"cannot select units by `{text}`: invalid label selector", hint=hint)
     return WantedLabel(match[2], match[4], bool(match[1] or match[3]))
+
+
+def fits_labels(selectors: Sequence[str], labels: Mapping[str, str]) -> bool:
+    """Whether all selectors match the labels of a unit or a device."""
+    return all(read_label(text).fits(labels) for text in selectors)
+
+
+def device_selectors(texts: Sequence[str]) -> tuple[str, ...]:
+    """Validate selectors for devices. Raises Refused."""
+    if len(texts) > SELECTORS_MAX or any(len(text) > SELECTOR_CHARS_MAX for text in texts):
+        hint = f"use at most {SELECTORS_MAX} of up to {SELECTOR_CHARS_MAX} characters"
+        raise Refused("cannot select devices by so many or so long labels", hint=hint)
+    for text in texts:
+        try:
+            is_valid = read_label(text).value != "" and text.isprintable()  # an empty cell is no label
+        except Refused:
+            is_valid = False
+        if not is_valid:
+            hint = "write `line=2`, `line!=2`, `line` or `!line`, and a separate selector for each label"
+            raise Refused(f"cannot select devices by the invalid label selector {text!r}", hint=hint)
+    return tuple(text.strip() for text in texts)
 
 
 class Candidates(NamedTuple):

@@ -376,6 +376,8 @@ class TopicSpec(msgspec.Struct, frozen=True):
     settings: Annotated[dict[str, str], Since("0.1.0", restarts=False, ignorable=False)] = {}
     # `retention` is explicit, although it equals the default
     fixed_retention: Annotated[bool, Since("0.3.0", restarts=False, ignorable=True)] = False
+    # the fields of its records that are labels of their devices
+    device_labels: Annotated[tuple[str, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
 
     @property
     def has_default_retention(self) -> bool:
@@ -452,6 +454,7 @@ class AlertRoute(msgspec.Struct, frozen=True):
     severity: tuple[str, ...] = ()
     rules: tuple[str, ...] = ()  # glob patterns
     escalate_after_s: float = 0.0  # how long an alert must have been unacknowledged
+    labels: Annotated[tuple[str, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()  # selectors of devices
 
 
 class AlertSettings(msgspec.Struct, frozen=True):

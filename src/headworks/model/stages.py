@@ -34,6 +34,7 @@ READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was c
 FORMAT_FIELD = "$format"  # the entry of `StageSpec.fields` that stores the key `format`
 UNSENT_INCIDENT = "unsent incident: "  # starts the log line of an incident that the system process has not received
 QUERY_FACT, MIXED_QUERIES = "query", "mixed"  # a key in the memory of a stage, and its value after an edit
+ONLY_CHANGES = -1.0  # in place of an interval
 STAGE_VARIABLE = "HEADWORKS_STAGE"
 _TO = ".to."  # between stage and target
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
@@ -80,6 +81,8 @@ class StageSpec(msgspec.Struct, frozen=True):
     edition: Annotated[int, Since("0.5.0", restarts=False, ignorable=False)] = 1  # the `version` of its file
     # the changes that `edition` selects and that affect this stage (`config/behaviour/table.py`)
     behaviours: Annotated[tuple[str, ...], Since("0.5.0", restarts=True, ignorable=True)] = ()
+    # how often each device of a live source reports; 0: polled or learned; or `ONLY_CHANGES`
+    device_interval_s: Annotated[float, Since("0.5.0", restarts=False, ignorable=True)] = 0.0
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -162,6 +165,7 @@ class TargetState(msgspec.Struct, frozen=True):
     missed: dict[str, int] = {}  # the input that a live source has missed, by cause
     missed_warning: str = ""  # the recent part of it, if that is significant
     advice: str = ""  # not a condition: a doubtful result of the file's version, or a server's harmless revision
+    is_device_warning: bool = False  # `warning` only sums up devices that have conditions of their own
 
 
 class Address(NamedTuple):

@@ -18,6 +18,7 @@ from math import inf
 from headworks.connectors.table import commit_interval_s
 from headworks.errors import Error, Refused
 from headworks.foundation.durations import span
+from headworks.model.device_readings import SourceStatus
 from headworks.model.positions import Position
 from headworks.stage.interface import Backlog, Batch
 from headworks.stage.kafka.topics import OffsetPositions
@@ -54,6 +55,8 @@ class LiveSource:
         self._stopping = route.stopping
         self.missed = MissedInput()
         self.units = dict(route.spec.units)
+        # The current and the previous summary of a list's faults, because another thread compares `warning` with them.
+        self.device_warnings = ("", "")
         self.previous_run_at = 0.0  # the Unix time of the previous run's last batch, if it is known
         self._pending: list[Record] = []  # passed to the delivery, but not durable yet
         self._held: list[Record] = []
@@ -75,6 +78,15 @@ class LiveSource:
     @property
     def is_holding(self) -> bool:
         return bool(self._held)
+
+    def status(self) -> SourceStatus:
+        """What the source has found out about its devices. Called from the reporting thread."""
+        return SourceStatus()
+
+    def note_device_warning(self, warning: str) -> None:
+        """Mark a warning as the summary of faults that `status` reports individually."""
+        if warning != self.device_warnings[0]:
+            self.device_warnings = (warning, self.device_warnings[0])
 
     def count_restart_gap(self, every_s: float, devices: int = 1) -> None:
         """Count the polls between the previous run and this one. Only the first call has an effect."""

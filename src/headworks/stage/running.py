@@ -142,7 +142,7 @@ class Reporter:
             self._unit.talker.put(lambda outbox: outbox.state("targets", targets=msgspec.to_builtins(targets)))
         for delivery in self._deliveries:
             if isinstance(delivery, LiveSourceDelivery):
-                delivery.feed.send()
+                delivery.report_devices()
 
 
 def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
@@ -152,6 +152,7 @@ def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
         advice = "; ".join(filter(None, (advice, delivery.advice)))
         missed = delivery.missed
         previous = msgspec.structs.replace(previous, missed=missed.totals, missed_warning=missed.warning[:DETAIL_MAX])
+        previous = msgspec.structs.replace(previous, is_device_warning=delivery.is_device_warning(warning))
     return msgspec.structs.replace(
         previous,
         problem=progress.problem[:DETAIL_MAX],

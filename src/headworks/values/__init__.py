@@ -16,8 +16,8 @@ Every engine guarantees the following (tests/contracts/values):
 * Memory is bounded by limits on names, string sizes and each watcher's queue.
 * No history is kept, and durability depends on the engine. Data that must not be lost belongs in a topic.
 
-See `types.py` for the data types, and `embedded.py` and `redis.py` for the engines. `devices.py` has the readings of
-live sources by topic and key.
+See `types.py` for the data types, and `embedded.py` and `redis.py` for the engines. `headworks/devices/` has the
+readings of live sources by topic and key.
 """
 
 from __future__ import annotations

@@ -17,6 +17,8 @@ from typing import Literal
 
 import msgspec
 
+from headworks.model.devices import DeviceState
+
 Scalar = float | int | bool | str | None
 Quality = Literal["good", "uncertain", "bad"]
 
@@ -31,7 +33,10 @@ class Reading(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Value(msgspec.Struct, frozen=True, gc=False):
-    """The latest reading of a name. `seq` increases with each reading that the engine accepts."""
+    """The latest reading of a name. `seq` increases with each reading that the engine accepts.
+
+    The API adds the `state` of its device to a value that a live source has published.
+    """
 
     name: str
     value: Scalar
@@ -39,6 +44,7 @@ class Value(msgspec.Struct, frozen=True, gc=False):
     quality: Quality
     by: str
     seq: int
+    state: DeviceState | msgspec.UnsetType = msgspec.UNSET
 
 
 class SetResult(msgspec.Struct, frozen=True):

@@ -57,6 +57,8 @@ COPY = stage("from: raw, to: out")
 VOLUME = "volumes: {frames: {%s}}\n" + service("env: {FRAMES: '${volume:frames}'}")
 # A phrase of the row's text, an affected configuration and an unaffected one.
 CASES = [
+    ("raises its own alert", stage(LISTED), stage(MQTT)),
+    ("learned interval", stage(MQTT), stage(LISTED)),
     ("value_time", stage(TABLE), stage(f"{TABLE}, fields: {{time: time}}")),
     ("21.50", query("select value as watts from records"), query("select a from records")),
     ("`unknown`", query("select 2 * a as b from records"), query("select * from records")),

@@ -9,23 +9,25 @@ from typing import Any
 import msgspec
 import pytest
 
+from headworks.devices.search import Device, DeviceFilter, select
+from headworks.devices.table import DeviceTable
 from headworks.foundation.redact import MARK, Redactor
-from headworks.stage.live_delivery import DeviceFeed
+from headworks.model.specs import PlatformSpec
+from headworks.stage.devices.feed import DeviceFeed
 from headworks.streams.log.record_batch import Record
 from headworks.system.api.data.devices import Devices
 from headworks.system.api.forwarding.node_responses import Marks
-from headworks.values.devices import Device, DeviceFilter, DeviceTable
 
 
 def filled(directory: Path, *pairs: tuple[str, bytes], source: str = "mqtt") -> tuple[DeviceFeed, DeviceTable]:
-    feed, table = DeviceFeed("readings", source, {"celsius": "°C"}), DeviceTable(directory)
+    feed, table = DeviceFeed("readings", source, {"celsius": "°C"}), DeviceTable(directory, lambda _: "")
     feed.add([Record(key.encode(), value, (), 1000 * n) for n, (key, value) in enumerate(pairs, 1)])
     table.update("main/in", feed.update_after(0))
     return feed, table
 
 
 def devices(table: DeviceTable, **chosen: Any) -> list[Device]:
-    return table.select(DeviceFilter(**chosen), slice(None), ())[0]
+    return select(table, DeviceFilter(**chosen), slice(None)).devices
 
 
 def keys(table: DeviceTable, **chosen: Any) -> list[str]:
@@ -72,14 +74,14 @@ def test_a_crash_loses_no_device_and_revives_no_retired_one(tmp_path: Path) -> N
     feed.add([Record(b"unsaved", b"1")])
     confirmed = table.update("main/in", feed.update_after(2))
     feed.add([Record(b"later", b"1")])
-    asyncio.run((table := DeviceTable(tmp_path)).load())
+    asyncio.run((table := DeviceTable(tmp_path, lambda _: "")).load())
     for _ in range(2):
         confirmed = table.update("main/in", feed.update_after(confirmed))
     assert keys(table) == ["kept", "later", "unsaved"]
     restarted = DeviceFeed("readings", "mqtt", {})
     restarted.add([Record(b"new", b"1")])
     assert table.update("main/in", restarted.update_after(0)) == 1 and len(keys(table)) == 4
-    table.prune(lambda _: False)
+    table.configure(PlatformSpec("empty", {}))
     assert not keys(table)
 
 

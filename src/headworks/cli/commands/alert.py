@@ -115,25 +115,34 @@ def _acknowledge_matching(cli: CliContext, pattern: str, body: dict[str, Any]) -
 
 
 @alert.command()
-@click.argument("pattern")
+@click.argument("pattern", default="")
+@click.option(
+    "-l", "--label", "labels", multiple=True, metavar="SELECTOR", help="Only devices with this label, such as `line=2`."
+)
 @click.option("--for", "duration", required=True, metavar="DURATION", help="How long it lasts, such as `2h`.")
 @click.option("--from", "start", metavar="TIME", help="When it begins, such as `22:00` (default: now).")
 @click.option("--note", default="", metavar="TEXT", help="A note shown to other users.")
 @output_options
 @click.pass_obj
-def silence(cli: CliContext, pattern: str, duration: str, start: str | None, note: str) -> None:
+def silence(
+    cli: CliContext, pattern: str, duration: str, start: str | None, note: str, *, labels: tuple[str, ...]
+) -> None:
     """Suppress notifications for a limited time.
 
     PATTERN matches a device ('pump-*'), a unit or the ID of an alert ('rule:hot:*'), on all nodes. Silenced alerts stay
-    listed, and are sent again if they are still open at the end.
+    listed, and are sent again if they are still open at the end. With --label, PATTERN is optional.
     """
     from headworks.cli.alert_list import silence_view
     from headworks.operations.times import ahead, seconds_of
 
+    if not (pattern or labels):
+        raise click.UsageError("Missing argument 'PATTERN' or option '--label'.")
     if (duration_s := seconds_of(duration)) is None:
         raise Refused(f"cannot use {duration!r} as a duration", hint="write `30m`, `2h` or `7d`")
     from_at = ahead(start, time.time()) if start else None
-    body = {"pattern": pattern, "duration_s": duration_s, "from_at": from_at, "note": note}
+    body: dict[str, object] = {"pattern": pattern or "*", "duration_s": duration_s, "from_at": from_at, "note": note}
+    if labels:
+        body["labels"] = labels
     response = cli.client().fetch(StoredSilence, "POST", "/v1/silences", body)
     cli.show(response, silence_view, lambda response: [response["silence"]["id"]])
 

@@ -196,6 +196,8 @@ def _verdict(response: Platform) -> tuple[str, str]:
         headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(stages), 'stage')} cannot deliver", "yellow"
     elif alarms := [condition for condition in response.get("conditions") or () if condition["kind"] == "rule"]:
         headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(alarms), 'rule violation')}", "yellow"
+    elif failures := [condition for condition in response.get("conditions") or () if condition["kind"] == "device"]:
+        headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(failures), 'device failure')}", "yellow"
     elif warnings := response.get("stage_warnings"):
         headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(warnings), 'stage warning')}", "yellow"
     elif edges := response.get("unreachable"):
@@ -358,7 +360,7 @@ def _other_conditions(response: Platform) -> list[Condition]:
 
 def _faults(faults: Sequence[Fault | Condition], display: Display) -> list[str]:
     lines = [""] if faults else []
-    alarms_last = sorted(faults, key=lambda fault: fault.get("kind") == "rule")  # a flood must not hide other faults
+    alarms_last = sorted(faults, key=lambda fault: fault.get("kind") in ("rule", "device"))  # they come in floods
     for fault in alarms_last[:UNMET_MAX]:
         mark = display.paint("✗", "red") if fault.get("failed", True) else display.paint("!", "yellow")
         lines += wrap_line(f"  {mark} {strip_controls(fault['text'])}", display.width, hang=4)

@@ -14,6 +14,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -25,12 +26,13 @@ from headworks.cli.options import ValueCommand, output_options
 from headworks.cli.text import Display, age, columns, cut, scalar
 from headworks.client import Answer, Client
 from headworks.client.calls import stream
-from headworks.client.responses import SetResult, Value, Values
+from headworks.client.responses import DeviceReading, Devices, SetResult, Value, Values
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Error, NotFound, Refused, Unavailable
-from headworks.foundation.control_characters import strip_controls
+from headworks.foundation.control_characters import one_line, strip_controls
 from headworks.foundation.http_client import with_query
 from headworks.home import Layout
+from headworks.names import EVERY, on_node, short
 from headworks.operations.times import clock
 
 PAGE = 10_000
@@ -40,7 +42,9 @@ BARS = "▁▂▃▄▅▆▇█"
 BARS_SHOWN = 20
 MOVES_MAX = 2000
 TRIES = 5
-QUALITY_COLOURS = {"uncertain": "yellow", "bad": "red"}
+QUALITY_COLOURS = {"uncertain": "yellow", "bad": "red", "stale": "yellow", "disconnected": "red"}
+STATES_EVERY_S = 2.0  # a device fails without sending a reading
+DEVICES_MAX, READINGS_SHOWN = 50_000, 4
 _NUMBER = re.compile(r"[+-]?(?:\d+\.?\d*|\.\d+)", re.ASCII)
 _DECIMAL_COMMA = re.compile(r"[+-]?\d+,\d+", re.ASCII)
 
@@ -72,11 +76,65 @@ def get(cli: CliContext, names: tuple[str, ...]) -> None:
     if missing := [name for name in names if name not in by_name and not set(name) & set("*?[")]:
         raise NotFound(f"cannot find a value named `{missing[0]}`", hint="run `hw values ls` to list values")
     response: Values = {"schema": "hw.values/1", "values": list(by_name.values())}
+    for entry in response["values"] if cli.form in ("table", "wide") else ():
+        if entry.get("state", "good") != "good":
+            cli.message(f"warning: {entry['name']} is {entry['state']}", "yellow")
     cli.show(
         response,
         lambda data, display: [line for entry in data["values"] for line in value_text(entry).split("\n")],
         _names,
     )
+
+
+@values.command()
+@click.argument("patterns", nargs=-1)
+@click.option(
+    "-l", "--label", "labels", multiple=True, metavar="SELECTOR", help="Only devices with this label, such as `line=2`."
+)
+@click.option(
+    "--state",
+    type=click.Choice(["good", "bad", "stale", "disconnected", "failed"]),
+    help="Only devices in this state; `failed` is any but `good`.",
+)
+@output_options
+@click.pass_obj
+def devices(cli: CliContext, patterns: tuple[str, ...], labels: tuple[str, ...], state: str | None) -> None:
+    """List the devices of all nodes, with their states, labels and readings.
+
+    PATTERNS are keys or glob patterns such as `pump-*`.
+    """
+    query = {"key": patterns, "label": labels, "state": state or "", "order": "natural", "limit": DEVICES_MAX}
+    response = cli.client().fetch(Devices, "GET", with_query("/v1/devices", {**query, "node": EVERY}))
+    for missing in response.get("unreachable", ()):
+        cli.message(f"warning: node {missing['node']} is unreachable, so its devices may be missing", "yellow")
+    if response["total"] > DEVICES_MAX:
+        cli.message(f"warning: only the first {DEVICES_MAX:,} devices are listed", "yellow")
+    cli.show(response, devices_view, lambda data: [device["key"] for device in data["devices"]])
+
+
+def devices_view(response: Devices, display: Display) -> list[str]:
+    """`hw.devices/1` as a table. A failed device shows the reason instead of its old readings."""
+    rows = []
+    for device in response["devices"]:
+        labels, state = device["labels"], device["state"]
+        readings = [_reading_text(entry) for entry in device["readings"] if entry["field"] not in labels]
+        if len(readings) > READINGS_SHOWN:
+            readings[READINGS_SHOWN:] = ["…"]
+        rows.append(
+            [
+                one_line(strip_controls(on_node(device["key"] or short(device["stage"]), device["node"]))),
+                display.paint(state, QUALITY_COLOURS.get(state, "")),
+                age(device["at"], display) if device["at"] else "",
+                one_line(strip_controls(" ".join(f"{name}={value}" for name, value in labels.items()))),
+                one_line(strip_controls(device["reason"] or ", ".join(readings))),
+            ]
+        )
+    return columns(["DEVICE", "STATE", "AGE", "LABELS", "DETAILS"], rows, display) if rows else ["no devices"]
+
+
+def _reading_text(entry: DeviceReading) -> str:
+    state = "" if entry["state"] == "good" else f"({entry['state']})"
+    return " ".join(filter(None, (entry["field"], value_text(entry), entry["unit"], state)))
 
 
 @values.command("set", cls=ValueCommand)
@@ -135,6 +193,9 @@ def watch(cli: CliContext, patterns: tuple[str, ...]) -> None:
                 print_lines(
                     f"{clock(entry['at'])}  {entry['name']}  {value_text(entry)}" for entry in changes["values"]
                 )
+                for entry in changes["values"]:
+                    if _outage(entry) and entry["value"] is not None:
+                        cli.message(f"warning: {entry['name']} is {entry['state']}", "yellow")
             elif cli.form == "name":
                 print_lines(entry["name"] for entry in changes["values"])
             else:
@@ -183,7 +244,11 @@ def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
 
     threading.Thread(target=listen, daemon=True).start()
     drawn = 0
+    refreshed_at = time.monotonic()
     while not errors:
+        if time.monotonic() - refreshed_at > STATES_EVERY_S:
+            _refresh_states(client, patterns, seen)
+            refreshed_at = time.monotonic()
         width, height = shutil.get_terminal_size()
         lines = render_values(
             list(seen.values()), {name: list(points) for name, points in moves.items()}, cli.display()
@@ -194,6 +259,15 @@ def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
         drawn = len(frame)
         time.sleep(REDRAW_INTERVAL_S)
     raise errors[0]
+
+
+def _refresh_states(client: Client, patterns: tuple[str, ...], seen: dict[str, Value]) -> None:
+    if not any("state" in entry for entry in list(seen.values())):
+        return
+    with suppress(Unavailable):  # the stream reports a lasting outage
+        for entry in _fetch_all(client, patterns)["values"]:
+            if "state" in entry and entry["name"] in seen:
+                seen[entry["name"]]["state"] = entry["state"]
 
 
 def render_values(readings: list[Value], moves: dict[str, list[tuple[float, float]]], display: Display) -> list[str]:
@@ -240,14 +314,20 @@ def view(response: Values, display: Display) -> list[str]:
     return columns(["NAME", "VALUE", "QUALITY", "AGE", "BY"], rows, display)
 
 
-def value_text(reading: Value) -> str:
+def value_text(reading: Value | DeviceReading) -> str:
     """A string without quotes, or any other value as JSON."""
     value = reading["value"]
     return strip_controls(value) if isinstance(value, str) else json.dumps(value)
 
 
 def _quality(entry: Value, display: Display) -> str:
-    return display.paint(entry["quality"], QUALITY_COLOURS.get(entry["quality"], ""))
+    word = _outage(entry) or entry["quality"]
+    return display.paint(word, QUALITY_COLOURS.get(word, ""))
+
+
+def _outage(entry: Value) -> str:
+    """The state of the value's device, if that says more than the quality of the last reading."""
+    return entry["state"] if entry.get("state") in ("stale", "disconnected") else ""
 
 
 def _age(entry: Value, display: Display) -> str:

@@ -28,6 +28,7 @@ def _rules(commands: str, *roles: str, in_app: bool = False) -> dict[str, Comman
 RULES = {
     **_rules("ps, logs, why, status, events, requests, releases, versions, app ls", "viewer", in_app=True),
     **_rules("health, next, console, query, topic ls, topic lag, topic tail, values ls, values get", "viewer"),
+    **_rules("values devices", "viewer"),
     **_rules("alert ls, alert history, alert silences, node ls, service ls, volume ls, topic describe", "viewer"),
     **_rules("alert ack, alert silence, alert unsilence", "responder"),
     **_rules("alert retire, topic redrive, topic reset", "operator"),

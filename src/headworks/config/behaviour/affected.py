@@ -68,6 +68,16 @@ def has_live_source(unit: UnitSpec) -> bool:
     return has_end(unit, "from", lambda source: not source.replayable)
 
 
+def reads_devices(unit: UnitSpec) -> bool:
+    """Whether a stage polls or subscribes to a known set of devices."""
+    return has_end(unit, "from", lambda source: source.hosts or source.tags)
+
+
+def learns_intervals(unit: UnitSpec) -> bool:
+    """Whether a stage can notice a failed device only by its silence."""
+    return has_live_source(unit) and not reads_devices(unit)
+
+
 def _is_table(connector: Connector) -> bool:
     return connector.scheme.is_database
 

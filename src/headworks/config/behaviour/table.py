@@ -254,11 +254,23 @@ CHANGES = {  # by the release that made them
             units(affected.has_lists),
         ),
         BehaviourChange(
+            "device alerts",
+            "each failed device or gateway of a list raises its own alert, instead of one `stage-warning:` for all.",
+            units(affected.reads_devices),
+        ),
+        BehaviourChange(
             "lists",
             "vendors' titles such as `Multiplier` apply in every device list, and an ambiguous column is an error.",
             units(affected.has_lists),
             edition=2,
             before="a device list that 0.4.0 accepted keeps its meaning, and an ambiguous column is a warning.",
+        ),
+        BehaviourChange(
+            "stale devices",
+            "a device that is overdue by its learned interval raises an alert.",
+            units(affected.learns_intervals),
+            edition=2,
+            before="it is shown as stale, but only `device_interval` or a rule with `silent_for` raises an alert.",
         ),
         BehaviourChange(
             "division",

@@ -47,7 +47,7 @@ def _route(declared: Declared, settings: Alerts, number: int, unfiltered: tuple[
         if not may_be_elsewhere and not any(fnmatchcase(name, pattern) for name in settings.rules):
             hint = f"write `APP/{pattern}` for the rule of an app, or `main/{pattern}` for that of another node"
             declared.refuse((*path, "rules"), f"unknown rule `{pattern}`", hint)
-    return AlertRoute(to, tuple(route.severity), tuple(route.rules), route.escalate_after)
+    return AlertRoute(to, tuple(route.severity), tuple(route.rules), route.escalate_after, tuple(route.labels))
 
 
 def _url(declared: Declared, written: str, *key: str | int) -> str:

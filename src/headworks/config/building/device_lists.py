@@ -1,9 +1,10 @@
-"""Reads and validates the `hosts`, `tags` and `units` of a stage. Read next: `connectors/device_lists.py`."""
+"""Reads and validates the keys of a stage that describe devices. Read next: `connectors/device_lists.py`."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Hashable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -16,7 +17,8 @@ from headworks.connectors.list_files.findings import Finding, Findings
 from headworks.connectors.list_formats import HostsFormat, check_other_columns
 from headworks.connectors.table import SOURCES
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.foundation.durations import duration
+from headworks.model.stages import ONLY_CHANGES, Address
 
 PACKED_CHARS_MAX = 110_000
 _ENTRY = re.compile(r"(?:(?P<name>[^=]+)=)?(?P<host>[^/]*)(?:/(?P<path>.*))?", re.DOTALL)
@@ -40,6 +42,23 @@ def build_units(declared: Declared, settings: Stage, address: Address) -> dict[s
         if len(unit) > UNIT_CHARS_MAX or not unit.isprintable():
             declared.refuse(("units", name), f"a unit has up to {UNIT_CHARS_MAX} printable characters")
     return dict(settings.units)
+
+
+def build_device_interval(declared: Declared, settings: Stage, address: Address) -> float:
+    """See `StageSpec.device_interval_s`."""
+    text, path = settings.device_interval, ("device_interval",)
+    if text is None:
+        return 0.0
+    if SOURCES[address.kind].replayable:
+        hint = "move it to the stage that reads the devices"
+        declared.refuse(path, "`device_interval` requires a source that cannot be replayed", hint, key=True)
+    if text == "changes":
+        return ONLY_CHANGES
+    with suppress(ValueError):
+        if (interval_s := duration(text)) > 0:
+            return interval_s
+    declared.refuse(path, "`device_interval` must be a positive duration or `changes`", "write `30s`, `5m` or `1h`")
+    return 0.0
 
 
 def build_lists(declared: Declared, settings: Stage, address: Address, fields: Mapping[str, str]) -> Lists:

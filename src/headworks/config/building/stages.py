@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.config.building.declared import Declared
-from headworks.config.building.device_lists import build_lists, build_units
+from headworks.config.building.device_lists import build_device_interval, build_lists, build_units
 from headworks.config.building.raw_payloads import check_raw_topics
 from headworks.config.building.stage_tables import build_lookups, check_lookup_topics, check_state
 from headworks.config.reading.suggestions import did_you_mean
@@ -129,6 +129,7 @@ def _with_fields(declared: Declared, settings: Stage, stage: StageSpec) -> Stage
         devices=lists.devices,
         tags=lists.tags,
         units=build_units(declared, settings, address),
+        device_interval_s=build_device_interval(declared, settings, address),
     )
 
 

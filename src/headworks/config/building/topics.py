@@ -96,6 +96,7 @@ def _topic(declared: Declared, name: str, settings: Topic, home: str | None) -> 
         retention_bytes=settings.retention.size,
         schema=None if settings.record is None else _schema(declared, name, settings.record, home),
         accepts=tuple(sorted(set(settings.accepts))),
+        device_labels=tuple(dict.fromkeys(settings.device_labels)),
         origin=str(location),
         settings={},
     )

@@ -8,11 +8,12 @@ from pydantic import Field
 
 from headworks.config.schema.field_types import Constant, Duration, Text
 from headworks.config.schema.history import StoredIn
+from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.placement import Nodes
 from headworks.config.schema.section import Section, one_or_many
 from headworks.model.alert_rules import RuleSpec
 from headworks.model.alerts import Severity
-from headworks.model.specs import AlertSettings
+from headworks.model.specs import AlertRoute, AlertSettings
 from headworks.model.stages import StageSpec
 
 
@@ -49,6 +50,9 @@ class NotificationRoute(Section):
     severity: Annotated[list[Severity], one_or_many] = Field(default=[], description="Only alerts of these severities.")
     rules: Annotated[list[Constant], one_or_many] = Field(
         default=[], description="Only the alerts of these rules, such as `hot`, `boiler-*` or `APP/hot`."
+    )
+    labels: Annotated[LabelSelectors, StoredIn(AlertRoute, "labels")] = Field(
+        default=[], description="Only the alerts of devices that match all these selectors, such as `line=2`."
     )
     escalate_after: Duration = Field(
         default=0.0, description="Only alerts that nobody has acknowledged within this time."

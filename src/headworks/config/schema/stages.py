@@ -76,6 +76,11 @@ class Stage(Service):
         default={},
         description="The units of measurement that the console shows for a live source, by field, such as `watts: W`.",
     )
+    device_interval: Annotated[Constant | None, StoredIn(StageSpec, "device_interval_s")] = Field(
+        default=None,
+        description="How often each device of a live source reports, such as `5m`. One that is overdue is stale and "
+        "raises an alert. `changes` means that silence is normal. Default: the polling interval, or a learned one.",
+    )
     format: Annotated[PayloadFormat | None, one_of, Added("0.3.0")] = Field(
         default=None,
         description="The format of the source's payloads: `json`, which includes plain values and is the default with "

@@ -28,6 +28,7 @@ from headworks.model.alert_controls import (
 from headworks.model.alert_rules import split_alarm_id
 from headworks.model.alerts import Alert, AlertAcknowledged, Problem
 from headworks.model.conditions import TEXT_CHARS_MAX
+from headworks.model.devices import DeviceGroup, Labels, split_device_id
 from headworks.model.fleet import CONDITIONS_MAX, OMITTED_CONDITIONS
 from headworks.model.state import State
 from headworks.names import on_node, split_node
@@ -42,6 +43,8 @@ class FloodEntry(Struct, frozen=True):
     severity: str
     kind: str
     group: str = ""
+    labels: Labels = {}
+    devices: DeviceGroup | None = None
 
 
 class AlertExchange(Struct, frozen=True):
@@ -78,7 +81,8 @@ def offer(state: State, local_node: str, *, is_server: bool = False) -> AlertExc
     own = tuple(alert for alert in state.alerts.values() if not alert.problem.shared)
     problems = (alert.problem for alert in own)
     entries = (
-        FloodEntry(item.about, item.text, item.failed, item.severity, item.kind, item.group) for item in problems
+        FloodEntry(item.about, item.text, item.failed, item.severity, item.kind, item.group, item.labels, item.devices)
+        for item in problems
     )
     flood = tuple(entries) if len(own) >= CONDITIONS_MAX else ()
     silences, retirements = tuple(controls.silences.values()), tuple(controls.retirements.values())
@@ -143,7 +147,7 @@ def accepted_acknowledgements(
 
 def flood_of(exchange: AlertExchange, node: str) -> list[Problem]:
     """A node's problems. Alarms are grouped as on that node, and an excess of others under its check-in's count."""
-    others = [entry.about for entry in exchange.flood if not split_alarm_id(entry.about)[0]]
+    others = [entry.about for entry in exchange.flood if not _has_own_floods(entry.about)]
     excess = set(others[CONDITIONS_MAX - 1 :])
     return [
         Problem(
@@ -156,9 +160,15 @@ def flood_of(exchange: AlertExchange, node: str) -> list[Problem]:
             severity=problem.severity,
             kind=problem.kind,
             group=_flood_group(problem, node, excess),
+            labels=problem.labels,
+            devices=problem.devices,
         )
         for problem in exchange.flood
     ]
+
+
+def _has_own_floods(id: str) -> bool:
+    return bool(split_alarm_id(id)[0] or split_device_id(id)[0])
 
 
 def _flood_group(entry: FloodEntry, node: str, excess: set[str]) -> str:

@@ -10,6 +10,7 @@ import msgspec
 from headworks.model.alert_controls import Silence, SilenceState
 from headworks.model.alert_rules import split_alarm_id
 from headworks.model.alerts import SEVERITIES, Alert
+from headworks.model.devices import Labels, split_device_id
 from headworks.names import split_node
 
 
@@ -25,6 +26,7 @@ class SilenceShape(msgspec.Struct, frozen=True):
     note: str
     node: str
     state: SilenceState
+    labels: tuple[str, ...] = ()
 
 
 class AlarmReading(msgspec.Struct, frozen=True):
@@ -66,6 +68,7 @@ class AlertShape(msgspec.Struct, frozen=True):
     state: str = "active"
     silence: SilenceShape | None = None
     reading: AlarmReading | None = None
+    labels: Labels = {}
 
 
 class AlertCounts(msgspec.Struct, frozen=True):
@@ -99,7 +102,8 @@ def shape(alert: Alert) -> AlertShape:
         command=problem.command,
         node=split_node(problem.about)[1],
         rule=rule,
-        key=key,
+        key=key or split_device_id(problem.about)[1],
+        labels=problem.labels,
     )
 
 
@@ -107,7 +111,7 @@ def silence_shape(silence: Silence, now: float) -> SilenceShape:
     """Convert a silence."""
     return SilenceShape(
         silence.id, silence.pattern, silence.exact, silence.from_at, silence.ended_at or silence.until_at,
-        silence.by, silence.note, silence.node, silence.state_at(now),
+        silence.by, silence.note, silence.node, silence.state_at(now), silence.labels,
     )  # fmt: skip
 
 

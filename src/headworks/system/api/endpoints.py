@@ -14,7 +14,7 @@ from __future__ import annotations
 import inspect
 import os
 import pkgutil
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from importlib import import_module
 from typing import Any, TypeVar, get_type_hints
 
@@ -27,6 +27,8 @@ from headworks.system.api.context import ApiContext
 
 Http = Request  # avoids a clash with the model's `Request`
 Handler = TypeVar("Handler", bound=Callable[[ApiContext, Http], Awaitable[Any]])
+# Given the responses of other nodes and the names of the unreachable ones, returns responses in place of the latter.
+StandIns = Callable[[ApiContext, Http, Mapping[str, Any], Collection[str]], Mapping[str, Any]]
 
 
 class Endpoint(Struct, frozen=True):
@@ -45,6 +47,7 @@ class Endpoint(Struct, frozen=True):
     edges: bool = False  # edge nodes may call it; the handler checks their grant
     guests: bool = False  # machines that are joining may call it
     anywhere: bool = False  # `node=` and names with `@` route to other nodes; see `forwarding/all_nodes.py`
+    stand_ins: StandIns | None = None
 
     @property
     def is_in_console(self) -> bool:
@@ -82,6 +85,7 @@ def endpoint(
     numbers: Iterable[str] = (),
     body: Any = None,
     status: int = 200,
+    stand_ins: StandIns | None = None,
     **callers: bool,
 ) -> Callable[[Handler], Handler]:
     """Declare a function as an endpoint.
@@ -97,7 +101,9 @@ def endpoint(
     roles = (role,) if isinstance(role, str) else role
 
     def declare(handler: Handler) -> Handler:
-        _declared.append(Endpoint(method, path, handler, parameters, body, status, roles, **callers))
+        _declared.append(
+            Endpoint(method, path, handler, parameters, body, status, roles, stand_ins=stand_ins, **callers)
+        )
         return handler
 
     return declare

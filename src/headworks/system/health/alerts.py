@@ -151,6 +151,7 @@ class AlertWatch:
     def _problems(self, state: State, conditions: dict[str, Condition]) -> dict[str, Problem]:
         secondary = consequences(state, conditions.values())
         problems = {id: _problem(item) for id, item in conditions.items() if not item.pending and id not in secondary}
+        problems |= {item.id: _problem(item) for item in self._controller.conditions.grouped()}
         return with_members(problems, state, self.details, self.replication.floods)
 
     def _note_outlasted(self, state: State, alerts: dict[str, Alert], retired_at: dict[str, float]) -> None:
@@ -199,6 +200,9 @@ def _problem(condition: Condition) -> Problem:
         recurred_at=condition.recurred_at,
         severity=condition.severity or ("critical" if condition.failed else "warning"),
         kind=condition.kind,
+        group=condition.group,
+        labels=condition.labels,
+        devices=condition.devices,
     )
 
 

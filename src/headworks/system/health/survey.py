@@ -16,6 +16,7 @@ from pathlib import Path
 
 from headworks.config.certificate_conditions import certificate_conditions
 from headworks.config.known_secrets import KnownSecrets
+from headworks.devices.conditions import device_conditions, device_resolution, with_devices
 from headworks.errors import Error
 from headworks.foundation.timeline import timeline_of
 from headworks.host.damage_list import Damage
@@ -24,6 +25,7 @@ from headworks.host.procedures import procedure_conditions
 from headworks.host.releases.shared_paths import conflict_conditions
 from headworks.host.service_data import data_conditions
 from headworks.model.conditions import Condition, Kind
+from headworks.model.devices import DEVICE, GATEWAY
 from headworks.model.notifications import destination_ids
 from headworks.model.offsite import offsite_settings
 from headworks.model.stages import TargetState
@@ -127,6 +129,7 @@ class ConditionSurvey:
     async def update(self, *, all_units: bool = False) -> Snapshot:
         """Run the sources that do not block, and return the state that they examined."""
         context, registry = self._context, self._registry
+        devices = context.unit_data.devices
         async with self._updating:
             snapshot = await self._health.snapshot()
             state = snapshot.state
@@ -136,12 +139,14 @@ class ConditionSurvey:
                 of_units = await asyncio.to_thread(self.units.examine, snapshot, names)
             else:
                 of_units = self.units.examine(snapshot, names)
-            registry.set("units", of_units, limit=SUBJECTS_MAX)
+            registry.set("units", with_devices(devices, of_units), limit=SUBJECTS_MAX)
         if self._has_topic_outage != bool(context.broker.away):
             self._has_topic_outage = bool(context.broker.away)
             self.request()
         targets = self._targets = context.unit_data.stage_targets()
-        registry.set("stage targets", self._stages.examine(state, targets, snapshot.now), limit=SUBJECTS_MAX)
+        of_stages = self._stages.examine(state, targets, snapshot.now)
+        registry.set("stage targets", with_devices(devices, of_stages), limit=SUBJECTS_MAX)
+        registry.set("devices", device_conditions(devices, state.alerts), limit=SUBJECTS_MAX)
         registry.set("rules", rules.rule_conditions(state, targets), limit=SUBJECTS_MAX)
         registry.set("own processes", _own_conditions(snapshot))
         registry.set("nodes", nodes.cluster_conditions(context.nodes), limit=SUBJECTS_MAX)
@@ -206,6 +211,8 @@ class ConditionSurvey:
             return nodes.node_resolution(self._context.nodes, id)
         if prefix in (stages.BLOCKED, stages.LATE, stages.MISSED, stages.WARNING) and "@" not in id:
             return self._stages.resolution(state, id)
+        if prefix in (DEVICE, GATEWAY) and "@" not in id:
+            return device_resolution(self._context.unit_data.devices, state, id, text)
         if prefix == rules.RULE and "@" not in id:
             return rules.rule_resolution(state, self._targets, id, text)
         if not self.is_complete:

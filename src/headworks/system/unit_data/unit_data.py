@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from headworks import extras
 from headworks.config.secrets import with_secrets
+from headworks.devices.last_seen import LastSeen
+from headworks.devices.table import SNAPSHOT_INTERVAL_S, DeviceTable
 from headworks.errors import Denied, Refused
 from headworks.home import Layout
 from headworks.host.clock import Clock
@@ -27,7 +29,7 @@ from headworks.model.keys import names_in, request_in, request_key
 from headworks.model.report_limits import DETAIL_MAX
 from headworks.model.stages import TargetState
 from headworks.model.state import Run, State
-from headworks.names import app_of, instance_of, split_app, unit_of
+from headworks.names import app_of, instance_of, unit_of
 from headworks.store import Store
 from headworks.system.boot.messages import is_accepted
 from headworks.system.loop.controller import Controller
@@ -40,7 +42,6 @@ from headworks.system.unit_data.shared_data import Writer
 from headworks.system.unit_data.shared_data_files import SharedTables
 from headworks.system.unit_data.stage_incidents import StageIncidents
 from headworks.values import Watch, open_values
-from headworks.values.devices import SNAPSHOT_INTERVAL_S, DeviceTable
 from headworks.values.embedded import Embedded
 
 if TYPE_CHECKING:
@@ -105,7 +106,9 @@ class UnitData:
         self.pushes = Pushes(store)
         self.tables = SharedTables(home / Layout.SHARED_DATA)
         self.values: Embedded
-        self.devices = DeviceTable(home / Layout.STORE_FOLDER)
+        self.devices = DeviceTable(home / Layout.STORE_FOLDER, self._stage_problem)
+        self.devices.on_change = controller.conditions.notify
+        self.last_seen = LastSeen()
         self.redis: RedisMirror | None = None  # mirrors values to Redis
         self._redis_problem = ""
         self._config_changed = asyncio.Event()
@@ -135,6 +138,7 @@ class UnitData:
     def on_commit(self, state: State, keys: set[str]) -> None:
         """Update tokens, pushes and reports after a commit."""
         self._update(state, names_in(keys, "processes"))
+        self.devices.configure(state.spec)
         self._config_changed.set()
         requests = map(state.requests.get, map(request_in, keys))
         self.pushes.push_reloads(
@@ -144,21 +148,26 @@ class UnitData:
     async def _save_devices(self) -> None:
         while True:
             await asyncio.sleep(SNAPSHOT_INTERVAL_S)
-            self.prune_devices()
             await self.devices.save()
 
-    def prune_devices(self) -> None:
-        """Drop the devices of stages that this node no longer has."""
-        self.devices.prune(lambda stage: self.controller.state.unit(stage) is not None)
+    def _stage_problem(self, stage: str) -> str | None:
+        """See `DeviceTable`."""
+        state = self.controller.state
+        unit = state.unit(stage)
+        for name in unit.instance_names() if unit is not None else ():
+            run, targets = self._targets.get(name, ("", []))
+            instance = state.instances.get(name)
+            if instance is not None and instance.run is not None and instance.run.id == run:
+                return next((target.problem for target in targets), "")
+        return None
 
     async def forget_device(self, key: str, topic: str = "") -> int:
         """Remove the live values of a key until its next reading. Returns the number of stages that had the key."""
         removed = self.devices.forget(key, topic)
-        for device in removed:
-            names = [f"{key}.{reading.field}" for reading in device.readings]
-            names += [f"{split_app(device.stage)[1]}.{name}" for name in (key, *names)]  # as OPC UA names them
+        self.last_seen.forget(key)
+        for stage, names in removed.items():
             values = await self.values.get(names)
-            await self.values.forget([value.name for value in values if unit_of(value.by) == device.stage])
+            await self.values.forget([value.name for value in values if unit_of(value.by) == stage])
         await self.devices.save()
         return len(removed)
 

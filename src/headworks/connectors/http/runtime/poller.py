@@ -9,6 +9,7 @@ from headworks.connectors.http.runtime.endpoint import HttpEndpoint
 from headworks.connectors.http.runtime.pages import PagedPoll
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.durations import duration
+from headworks.model.device_readings import SourceStatus
 from headworks.stage.live_source import LiveSource, malformed
 from headworks.stage.missed_input import PollSchedule
 from headworks.stage.route import Route
@@ -32,6 +33,10 @@ class HttpPoller(LiveSource):
         self._schedule = PollSchedule(duration(route.source.options["every"]))
         self._request_at = 0.0
         self._poll: PagedPoll | None = None
+        self._outage = ""
+
+    def status(self) -> SourceStatus:
+        return SourceStatus(outage=self._outage)
 
     def receive(self, wait_s: float) -> list[Record]:
         if (early_s := self._request_at - time.monotonic()) > 0:
@@ -47,9 +52,11 @@ class HttpPoller(LiveSource):
             self._request_at = max(min(self._schedule.due_at, time.monotonic() + RETRY_S_MAX), self._endpoint.retry_at)
             self._poll = poll if self._request_at < self._schedule.due_at else None
             self._set_warning(_incomplete(poll, error) if poll.pages else f"polling failed: {error}")
+            self._outage = "" if poll.pages else self.warning
             return []
         except Refused as error:
             records = [malformed(Record(None, poll.body, (), time.time_ns() // 1_000_000), error.message)]
+        self._outage = ""
         if not records and not self.is_holding:
             self.note = ""  # empty polls commit nothing, and must not count as a gap after a restart
         if not poll.resource:

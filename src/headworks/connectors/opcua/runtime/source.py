@@ -22,6 +22,7 @@ from headworks.connectors.opcua.runtime.session import OpcUaSession, connected
 from headworks.connectors.opcua.runtime.subscription import OpcUaSubscription, Update
 from headworks.connectors.opcua.runtime.variables import Variable, declared_variables, subtree_variables
 from headworks.foundation.durations import duration
+from headworks.model.device_readings import DeviceFault, SourceStatus
 from headworks.model.field_types import FLOAT64, TEXT, FieldType
 from headworks.native import event_loop
 from headworks.records.event_order import ORDER_HEADER
@@ -64,6 +65,7 @@ class OpcUaSource(BackgroundSource):
             self.units = {item.name: unit for item in variables if (unit := item.columns.get("unit"))} | self.units
         self._clock_problems: dict[str, str] = {}  # by variable
         self._started_at = 0.0
+        self._is_list = bool(route.spec.tags) or "subtree" in route.source.options
 
     async def collect(self) -> None:
         self._started_at = time.time()
@@ -154,19 +156,41 @@ class OpcUaSource(BackgroundSource):
     def advice(self) -> str:
         return self._subscription.revisions.advice
 
+    def status(self) -> SourceStatus:
+        subscription = self._subscription
+        outage, variables = subscription.problem, subscription.variables
+        by_device = dict[str, list[str]]()
+        for variable, text in () if outage else self._bad_variables():
+            if not _awaits_value(variable):
+                by_device.setdefault(variable.device or variable.name, []).append(text)
+        return SourceStatus(
+            outage=outage,
+            faults={key: DeviceFault(f"no value for {first_few(texts)}") for key, texts in by_device.items()},
+            is_list=self._is_list,
+            is_exhaustive=True,
+            is_starting=not variables or any(map(_awaits_value, variables)),
+            reports_changes=not self._sample_s,
+            every_s=self._sample_s,
+        )
+
+    def _bad_variables(self) -> list[tuple[Variable, str]]:
+        """The variables without a value, each with its name and status."""
+        return [
+            (variable, f"{variable.name} ({reading.status})")
+            for variable in self._subscription.variables
+            if (reading := variable.latest) and reading.value is None and reading.quality == "bad"
+        ]
+
     def current_warning(self) -> str:
         subscription, warnings = self._subscription, []
         if subscription.problem:
             return subscription.problem
         if not (subscription.variables or "subtree" in self.address.options):
             warnings.append("the stage has no `fields`; `hw stage try` lists the server's variables")
-        bad = [
-            f"{variable.name} ({reading.status})"
-            for variable in subscription.variables
-            if (reading := variable.latest) and reading.value is None and reading.quality == "bad"
-        ]
-        if bad:
+        if bad := [text for _, text in self._bad_variables()]:
             warnings.append(f"bad readings from {self.address.shown}: {first_few(bad)}")
+            if self._is_list:
+                self.note_device_warning(warnings[-1])
         warnings += filter(None, (unlisted_warning(subscription.unlisted), subscription.revisions.warning))
         if clock_problems := self._clock_problems.copy():
             name, reason = min(clock_problems.items())
@@ -196,6 +220,11 @@ class OpcUaSource(BackgroundSource):
         if self._sample_s:
             records = [record for row in sampled_rows(variables, self._prefix) if (record := row.record(now_ms))]
         return Preview(records, rows, "; ".join(filter(None, warnings)))
+
+
+def _awaits_value(variable: Variable) -> bool:
+    """Whether the current session has yet to deliver the variable's first value."""
+    return variable.latest is None or (variable.is_initial and variable.latest.status == "BadNotConnected")
 
 
 async def _try_subscribing(session: OpcUaSession, variables: list[Variable]) -> list[str]:

@@ -11,12 +11,15 @@ from typing import Any
 from headworks.connectors.polling.devices import PolledDevice
 from headworks.connectors.polling.driver import Bad, DeviceUnavailable, Driver, NoConnection, Result, Suspect
 from headworks.connectors.polling.fields import Reading
-from headworks.connectors.polling.line_schedule import LineSchedule
+from headworks.connectors.polling.line_schedule import TIMER_TOLERANCE, LineSchedule
 from headworks.connectors.polling.runtime.line_session import LineSession
+from headworks.foundation.addresses import join_host_port
 from headworks.foundation.control_characters import one_line, strip_controls
+from headworks.model.device_readings import DeviceFault
 from headworks.stage.devices.background_source import NAMES_SHOWN_MAX, first_few
 
 REASON_CHARS_MAX = 300
+SUSPECTS_MAX = 8  # working devices that time out in a row before their gateway is blamed without trying the rest
 _MISSING = Bad("no result from the driver")
 
 
@@ -31,6 +34,7 @@ class DeviceState:
         self.readings: dict[str, Reading] = dict.fromkeys(polled.fields)
         self.reasons: dict[str, str] = {}  # for missing or suspect readings, by field
         self.outage = ""  # why the whole poll has failed
+        self.is_tried = False
 
     @property
     def problems(self) -> str:
@@ -60,12 +64,14 @@ class DeviceState:
         self.readings = readings
         self.reasons = reasons
         self.outage = ""
+        self.is_tried = True
 
     def fail(self, cause: str) -> None:
         """Previous values are never repeated."""
         self.readings = dict.fromkeys(self.fields)
         self.reasons = {}
         self.outage = _printable(cause)
+        self.is_tried = True
 
 
 class PolledLine:
@@ -75,11 +81,32 @@ class PolledLine:
         self.states = states
         self.session = LineSession(driver, states[0].device)
         self._schedule = LineSchedule(len(states), every_s, states[0].device.timeout_s)
+        self._suspects: set[int] = set()  # devices that have failed since the last response on this line
+        self._confirmed: set[int] = set()  # devices that have failed while others responded
+        self._timeouts = 0  # of working devices since that response
+        self._outage = ""  # why the line itself has failed
 
     @property
     def is_dead(self) -> bool:
         """Whether no device responds."""
         return all(state.outage for state in self.states)
+
+    def faults(self) -> dict[str, DeviceFault]:
+        """The failed devices by name. One that shares its line is blamed only once another has responded."""
+        is_shared = len(self.states) > 1
+        if is_shared and (outage := self._outage):
+            first = self.states[0].device
+            address = join_host_port(first.host, first.port) if first.host else first.path
+            fault = DeviceFault(f"gateway {address} is unavailable ({outage})", is_unreachable=True, gateway=address)
+            return {state.device.name: fault for state in self.states}
+        faults = {}
+        for index, state in enumerate(self.states):
+            if outage := state.outage:
+                is_confirmed = not is_shared or index in self._confirmed
+                faults[state.device.name] = DeviceFault(outage, is_unreachable=True, is_confirmed=is_confirmed)
+            elif state.reasons:
+                faults[state.device.name] = DeviceFault(state.problems)
+        return faults
 
     async def poll(self, report: Callable[[DeviceState], None], next_round_at: float = inf) -> int:
         """Run one round, and report each device that was polled or is unavailable. Returns the number of the others."""
@@ -95,7 +122,7 @@ class PolledLine:
                 except NoConnection as error:
                     self._schedule.disconnected()
                     state.fail(error.message)
-                    unreachable = state.outage
+                    unreachable = self._outage = state.outage
             elif not state.outage:
                 skipped += 1
                 continue
@@ -111,10 +138,25 @@ class PolledLine:
             results = await self.session.read(device, state.points)
         except DeviceUnavailable as error:
             self._schedule.failed(index, now, time.monotonic())
+            if state.is_tried and not state.outage and time.monotonic() - now >= TIMER_TOLERANCE * timeout_s:
+                self._timeouts += 1
             state.fail(error.message)
+            self._suspects.add(index)
+            if self._timeouts >= SUSPECTS_MAX or self.is_dead:
+                self._outage = "no device responds"
         else:
             self._schedule.responded(index, time.monotonic())
             state.update(results)
+            self._note_response(index)
+
+    def _note_response(self, index: int) -> None:
+        """The line works. Devices that failed during its outage get another chance."""
+        if not self._outage:
+            self._confirmed |= self._suspects
+        self._confirmed.discard(index)
+        self._suspects.clear()
+        self._timeouts = 0
+        self._outage = ""
 
 
 def lines_of(driver: Driver[Any], states: Sequence[DeviceState], every_s: float) -> list[PolledLine]:

@@ -21,6 +21,7 @@ from headworks.connectors.polling.runtime.lines import DeviceState, PolledLine, 
 from headworks.connectors.polling.runtime.preview_table import preview_table
 from headworks.errors import Unavailable
 from headworks.foundation.durations import duration
+from headworks.model.device_readings import SourceStatus
 from headworks.model.field_types import TEXT
 from headworks.native import event_loop
 from headworks.records.typed_records import types_header
@@ -48,6 +49,7 @@ class PolledSource(BackgroundSource):
         super().__init__(route)
         self._driver = driver
         self._is_list = bool(route.spec.devices)
+        self._has_device_alerts = self._is_list or len(devices) > 1
         self._schedule = PollSchedule(duration(route.source.options.get("every", "1s")))
         self._states = list(map(DeviceState, devices))
         self._lines = lines_of(driver, self._states, self._schedule.every_s)
@@ -72,9 +74,24 @@ class PolledSource(BackgroundSource):
         finally:
             await self._disconnect()
 
+    def status(self) -> SourceStatus:
+        return SourceStatus(
+            outage=self._stall(),
+            is_starting=not all(state.is_tried for state in self._states),
+            faults={name: fault for line in self._lines for name, fault in line.faults().items()},
+            is_list=self._has_device_alerts,
+            is_exhaustive=True,
+            every_s=self._schedule.every_s,
+            delay_s=self._states[0].device.timeout_s if len(self._lines) < len(self._states) else 0.0,
+        )
+
+    def _stall(self) -> str:
+        is_stalled = self._schedule.due_at and time.monotonic() > self._schedule.due_at + STALLED_S
+        return f"cannot poll {self.address.shown}: a blocking call has stalled all polls" if is_stalled else ""
+
     def current_warning(self) -> str:
-        if self._schedule.due_at and time.monotonic() > self._schedule.due_at + STALLED_S:
-            return f"cannot poll {self.address.shown}: a blocking call has stalled all polls"
+        if stall := self._stall():
+            return stall
         outages = {state.device.name: outage for state in self._states if (outage := state.outage)}
         problems = {state.device.name: state.problems for state in self._states if state.reasons}
         if self._is_list:
@@ -85,7 +102,10 @@ class PolledSource(BackgroundSource):
             warnings = [f"cannot poll {self.address.shown}: {causes}"] if causes else []
         if problems:
             warnings.append(f"bad readings from {first_few([f'{name} ({text})' for name, text in problems.items()])}")
-        return "; ".join(warnings)
+        warning = "; ".join(warnings)
+        if self._has_device_alerts:
+            self.note_device_warning(warning)
+        return warning
 
     def sample(self) -> Preview:
         """Poll each device once."""

@@ -18,7 +18,7 @@ const KINDS = [...ENDS, "RunStarted"].map((kind) => `kind=${kind}`).join("&");
 const RUNS = 12;
 const INSTANCES_MAX = 100;
 const CONDITIONS_MAX = 5;
-const OF_PIPELINES = new Set(["stage", "stage-warning", "rule", "dead-letters"]); // kinds of conditions
+const OF_PIPELINES = new Set(["stage", "stage-warning", "device", "rule", "dead-letters"]); // kinds of conditions
 const BY_HAND = new Set(["manual", "on-start"]); // triggers that a pause does not affect
 
 /** The name of an instance's unit, or with `number` of the instance itself. */

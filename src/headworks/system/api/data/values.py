@@ -49,7 +49,8 @@ async def values(context: ApiContext, http: Http) -> Values:
     """
     query = http.query_params
     limit = int(number(http, "limit", 1000, RESPONSE_VALUES_MAX))
-    return Values(await context.unit_data.values.list(query.getlist("name"), after=query.get("after", ""), limit=limit))
+    listed = await context.unit_data.values.list(query.getlist("name"), after=query.get("after", ""), limit=limit)
+    return Values(context.unit_data.devices.with_states(listed))
 
 
 @endpoint("PUT", "/v1/values", role="admin", body=dict[str, Scalar | Given])
@@ -92,7 +93,8 @@ async def _lines(unit_data: UnitData, patterns: list[str]) -> AsyncIterator[byte
             except Unavailable:
                 return  # the watch was closed: this process is exiting
             else:
-                yield msgspec.json.encode(changes) + b"\n"
+                rated = unit_data.devices.with_states(changes.values)
+                yield msgspec.json.encode(msgspec.structs.replace(changes, values=rated)) + b"\n"
     finally:
         watches.discard(watching)
         watching.close()

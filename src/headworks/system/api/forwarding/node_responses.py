@@ -25,6 +25,7 @@ EVENT = {"about", "text", "kind"}  # fields that identify an event …
 REQUEST = {"id", "verb", "targets"}  # … a request …
 UNIT = {"app", "name", "instance", "wanted"}  # … and an entry of `hw.ps/1`
 DEVICE = {"key", "stage", "readings"}  # fields that identify a device, whose key and units (`l/s`) only look like names
+DEVICE_FIELDS = {"labels", "keys", "devices"}  # likewise, mappings with the keys and labels of devices
 OF_FILES = "spec"  # the field with user-written configuration
 _NAME = re.compile(r"[\w-]+/[\w-]+(?:\.\d+)?(?:#\d+)?", re.ASCII)
 
@@ -66,7 +67,7 @@ class Marks:
         if isinstance(value, list | tuple):
             return [self.marked(item, field) for item in value]
         if isinstance(value, dict) and field != OF_FILES:
-            if value.keys() >= DEVICE:
+            if value.keys() >= DEVICE or field in DEVICE_FIELDS:
                 return value
             if field in PROGRAM_FIELDS:
                 return {name: self.marked(item, name if name in NAME_FIELDS else field) for name, item in value.items()}

@@ -208,12 +208,13 @@ def _current_shapes(context: ApiContext, stored: Iterable[Alert]) -> list[AlertS
     """Add what is not stored: the silence, the state and the current value."""
     state, now = context.controller.state, context.clock.now().wall
     silences = silences_in("active", state.alert_controls, now, context.alerts.replication.node)
-    shapes, targets = [shape(alert) for alert in stored], context.unit_data.stage_targets()
+    by_id = {alert.problem.about: alert for alert in stored}
+    shapes, targets = [shape(alert) for alert in by_id.values()], context.unit_data.stage_targets()
     readings = _readings(context, shapes)
     for index, alert in enumerate(shapes):
         is_stopped = alert.about in readings and not is_evaluating(targets, rule_unit(alert.rule))
         status = "recovering" if context.alerts.is_recovering(alert.about) else "active"
-        silence = silences.find(alert.about)
+        silence = silences.find(alert.about, by_id[alert.about].problem)
         shapes[index] = replace(
             alert,
             state="stale" if is_stopped or is_unknown(context.nodes, alert.about) else status,

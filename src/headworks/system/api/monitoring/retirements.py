@@ -16,6 +16,7 @@ from headworks.model.alert_controls import (
     Retirement,
 )
 from headworks.model.alert_rules import split_alarm_id
+from headworks.model.devices import split_device_id
 from headworks.model.merged_response import Unreachable
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -50,7 +51,7 @@ async def retire(context: ApiContext, http: Http) -> RetiredDevice:
         text = f"cannot retire more than {CONTROLS_MAX:,} devices in {span(RETIREMENT_S)}"
         raise Refused(text, hint="set `forget_after` in the rules")
     retirement = Retirement(secrets.token_hex(6), body.key, now, by, note, context.alerts.replication.scope)
-    alerts = [id for id in state.alerts if split_alarm_id(id)[1] == body.key]
+    alerts = [id for id in state.alerts if body.key in (split_alarm_id(id)[1], split_device_id(id)[1])]
     return RetiredDevice(
         body.key, alerts, await context.alerts.replication.publish(AlertControlsChanged(retirements=(retirement,)))
     )

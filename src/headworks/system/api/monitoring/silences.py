@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import secrets
 from urllib.parse import unquote
 
@@ -13,6 +14,7 @@ from headworks.foundation.durations import span
 from headworks.foundation.redact import MARK
 from headworks.model.alert_controls import (
     CONTROLS_MAX,
+    PATTERN_CHARS_MAX,
     SILENCE_S_MAX,
     WILDCARDS_MAX,
     AlertControlsChanged,
@@ -23,6 +25,7 @@ from headworks.model.alert_controls import (
 )
 from headworks.model.alert_rules import RULE, rule_unit
 from headworks.model.merged_response import Unreachable
+from headworks.model.selection import device_selectors
 from headworks.system.alerts.shapes import SilenceShape, silence_shape
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -33,7 +36,10 @@ ADVANCE_S_MAX = 366 * 86400.0
 
 
 class NewSilence(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/silences. `pattern` matches the ID, device or unit of an alert; literally if `exact`."""
+    """Body of POST /v1/silences. `pattern` matches the ID, device or unit of an alert; literally if `exact`.
+
+    With `labels`, only the alerts of devices that match all these selectors are silenced.
+    """
 
     pattern: Pattern
     duration_s: float
@@ -41,6 +47,7 @@ class NewSilence(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     exact: bool = False
     note: str = ""
     by: str = ""
+    labels: tuple[str, ...] = ()
 
 
 class SilenceEnd(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -90,19 +97,30 @@ async def add_silence(context: ApiContext, http: Http) -> StoredSilence:
     silence = Silence(
         secrets.token_hex(6), pattern, from_at, until_at, by, note, body.exact, context.alerts.replication.scope
     )
+    if body.labels:
+        silence = _with_labels(silence, device_selectors(body.labels))
     stored = [item for item in context.controller.state.alert_controls.silences.values() if item.until_at > now]
     wildcards = sum(item.has_wildcards and not item.ended_at for item in stored)
     if len(stored) >= CONTROLS_MAX or (silence.has_wildcards and wildcards >= WILDCARDS_MAX):
         text = f"cannot add the silence: the limit is {CONTROLS_MAX:,}, of which {WILDCARDS_MAX} may have wildcards"
-        raise Refused(text, hint="list them with `hw alert silences`")
+        raise Refused(text, hint="labels count as wildcards; list the silences with `hw alert silences`")
     unreachable = await context.alerts.replication.publish(AlertControlsChanged((silence,)))
     return StoredSilence(silence_shape(silence, now), unreachable, _pattern_warning(context, silence))
+
+
+def _with_labels(silence: Silence, labels: tuple[str, ...]) -> Silence:
+    """See `Silence`. The braces keep the description from equalling the name of a device."""
+    within = glob.escape(silence.pattern) if silence.exact else silence.pattern
+    description = f"{'' if within == '*' else within}{{{', '.join(labels)}}}"
+    if len(description) > PATTERN_CHARS_MAX:
+        raise Refused(f"cannot add the silence: its pattern and labels exceed {PATTERN_CHARS_MAX:,} characters")
+    return replace(silence, pattern=description, exact=True, labels=labels, within=within)
 
 
 def _pattern_warning(context: ApiContext, silence: Silence) -> str:
     """A silence may precede its alerts, so a pattern without matches is not an error."""
     state, index = context.controller.state, SilenceIndex([silence], context.alerts.replication.node)
-    if any(map(index.find, state.alerts)):
+    if any(index.find(id, alert.problem) for id, alert in state.alerts.items()):
         return ""
     rule = silence.pattern.removeprefix(f"{RULE}:")
     hint = f"; to silence the devices of the rule, use '{RULE}:{rule}:*'" if rule_unit(rule) in state.instances else ""

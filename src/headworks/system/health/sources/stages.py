@@ -65,7 +65,8 @@ class StageConditions:
             lines[MISSED] = [
                 f"{instance} has missed input ({report.missed_warning})" for report in reports if report.missed_warning
             ]
-            conditions += _conditions(instance, lines, _RULE_FIXES if is_rule else _FIXES)
+            is_summary = all(report.is_device_warning for report in reports)
+            conditions += _conditions(instance, lines, _RULE_FIXES if is_rule else _FIXES, is_summary=is_summary)
         return [*conditions, *_fallback_conditions(targets)]
 
     def resolution(self, state: State, id: str) -> str:
@@ -119,7 +120,10 @@ def _describe(instance: str, report: TargetState, now: float) -> str:
     return f"{instance} is {span(now - report.since)} behind on {report.target}{lag}"
 
 
-def _conditions(instance: str, lines: Mapping[str, list[str]], fixes: Mapping[str, str]) -> Iterator[Condition]:
+def _conditions(
+    instance: str, lines: Mapping[str, list[str]], fixes: Mapping[str, str], *, is_summary: bool
+) -> Iterator[Condition]:
+    """A warning that only sums up failed devices raises no alert, because each of them does."""
     for prefix, details in lines.items():
         if details:
             yield Condition(
@@ -129,5 +133,6 @@ def _conditions(instance: str, lines: Mapping[str, list[str]], fixes: Mapping[st
                 command=f"hw why {short(instance)}",
                 affects=(unit_of(instance),),
                 kind=Kind.STAGE if prefix == BLOCKED else Kind.STAGE_WARNING,
+                pending=is_summary and prefix == WARNING,
                 details=tuple(details),
             )

@@ -1,0 +1,44 @@
+"""Learns the usual interval of a device from the gaps between its messages. Pure.
+
+A gap near the estimate raises a score, and any other lowers it. So one outage does not change the interval, and events
+at irregular times never establish one. The times are those of arrival, because a device's clock may be wrong.
+"""
+
+from __future__ import annotations
+
+from headworks.model.device_readings import Cadence
+
+TOLERANCE = 0.2  # of the interval
+JITTER_S = 1.2  # records are committed about once a second
+FULL_GAP_S = 3.0  # a shorter gap counts in proportion, so that a burst is not taken for a period
+PERIODIC_SCORE, SCORE_MAX, PENALTY = 3.0, 8.0, 2.0
+SMOOTHING = 0.25
+OVERDUE_INTERVALS = 2.5  # tolerates one lost message
+TRANSIT_S = 3.0  # from the device to the system process
+
+
+def after_gap(cadence: Cadence, gap_s: float, *, is_repetition: bool) -> Cadence:
+    """Account for a message. A repetition has the same content as the previous one."""
+    repeats = cadence.repeats or is_repetition
+    deviation_s = gap_s - cadence.interval_s
+    if cadence.interval_s and abs(deviation_s) <= max(JITTER_S, TOLERANCE * cadence.interval_s):
+        score = min(SCORE_MAX, cadence.score + min(1.0, gap_s / FULL_GAP_S))
+        return Cadence(cadence.interval_s + SMOOTHING * deviation_s, score, repeats)
+    if cadence.score > PENALTY:
+        return Cadence(cadence.interval_s, cadence.score - PENALTY, repeats)
+    return Cadence(gap_s, 0.0, is_repetition)
+
+
+def usual_interval_s(cadence: Cadence) -> float:
+    """The interval, or 0 if there is none."""
+    return cadence.interval_s if cadence.score >= PERIODIC_SCORE else 0.0
+
+
+def learning_s(interval_s: float) -> float:
+    """A time within which this interval is learned."""
+    return 2 * PERIODIC_SCORE * max(interval_s, FULL_GAP_S)
+
+
+def overdue_after_s(interval_s: float) -> float:
+    """The silence after which a device with this interval is stale."""
+    return max(OVERDUE_INTERVALS * interval_s, interval_s + TRANSIT_S)

@@ -1,0 +1,68 @@
+"""The devices of other nodes as they were last listed, so that those of an unreachable node show as disconnected.
+
+Only responses that a user has asked for are kept, because the link to an edge node may be metered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from itertools import islice
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks.devices.search import Device, DeviceFilter, Selection, label_values, sort_key, state_counts
+
+BYTES_MAX = 4 << 20  # per node, as JSON
+
+
+class LastSeen:
+    """In memory only. At the limit, the devices that were listed longest ago are dropped."""
+
+    def __init__(self) -> None:
+        self._devices: dict[str, dict[tuple[str, str], tuple[Device, int]]] = {}  # by node, stage and key; with sizes
+
+    def record(self, node: str, devices: Sequence[Device], covered: DeviceFilter | None) -> None:
+        """Keep a node's response. It has all matches of `covered`, so any others are gone."""
+        known = self._devices.setdefault(node, {})
+        for device in (*(self._matches(node, covered) if covered else ()), *devices):
+            known.pop((device.stage, device.key), None)
+        known.update({(device.stage, device.key): (device, len(msgspec.json.encode(device))) for device in devices})
+        while sum(size for _, size in known.values()) > BYTES_MAX:
+            for id in list(islice(known, len(known) // 10 + 1)):
+                del known[id]
+
+    def retain(self, nodes: Container[str]) -> None:
+        """Drop the devices of removed nodes."""
+        self._devices = {node: known for node, known in self._devices.items() if node in nodes}
+
+    def forget(self, key: str) -> None:
+        """Drop a retired device."""
+        for node, known in self._devices.items():
+            self._devices[node] = {id: entry for id, entry in known.items() if entry[0].key != key}
+
+    def select(self, node: str, chosen: DeviceFilter, page: slice) -> Selection:
+        """Search the devices of an unreachable node."""
+        matches = [replace(device, state="disconnected") for device in self._matches(node, chosen)]
+        listed = sorted(matches, key=sort_key(chosen.order)) if chosen.fits_state("disconnected") else []
+        return Selection(
+            [_unreachable(device, node) for device in listed[page]],
+            len(listed),
+            state_counts({"disconnected": len(matches)}),
+            label_values(pair for device in matches for pair in device.labels.items()),
+        )
+
+    def _matches(self, node: str, chosen: DeviceFilter) -> list[Device]:
+        is_chosen = chosen.key_matcher()
+        return [
+            device
+            for device, _ in self._devices.get(node, {}).values()
+            if chosen.topic in ("", device.topic) and is_chosen(device.key)
+            if not (chosen.only_bad and device.quality == "good")
+            if chosen.fits((device.key, device.topic, device.stage), device.labels)
+        ]
+
+
+def _unreachable(device: Device, node: str) -> Device:
+    readings = [replace(reading, state="disconnected") for reading in device.readings]
+    return replace(device, running=False, reason=f"node {node} is unreachable", readings=readings)

@@ -1,0 +1,118 @@
+"""Reports the latest stored record of each key, and the status of the source, to the system process.
+
+See `model/device_readings.py` for the protocol, and `headworks/devices/` for the receiver.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+import zlib
+from collections.abc import Callable, Sequence
+from itertools import takewhile
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks.devices.intervals import after_gap
+from headworks.errors import Error
+from headworks.model.device_readings import (
+    HEARTBEAT_S,
+    KEY_BYTES_MAX,
+    PATH,
+    RECORD_BYTES_MAX,
+    Cadence,
+    DeviceReceipt,
+    DeviceUpdate,
+    LatestRecord,
+    LatestRecords,
+    SourceStatus,
+)
+from headworks.streams.log.record_batch import Record
+from headworks.unit.calls import Endpoint, call_once
+
+TIMEOUT_S, RETRY_S = 2.0, 5.0
+SILENCE_FRACTION = 0.1  # heartbeats slow down as a silence grows, so that each device is found overdue in time
+_decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class DeviceFeed:
+    """One thread adds records, and another sends them."""
+
+    def __init__(
+        self, topic: str, source: str, units: dict[str, str], clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._template = DeviceUpdate(os.urandom(8).hex(), 0, topic, source, units, [])
+        self._clock = clock
+        self._latest = LatestRecords()
+        self._lock = threading.Lock()
+        self._number = self._confirmed = 0
+        self._retry_at = self._sent_at = 0.0
+        self._active_at = now_s = clock()
+        self._status = SourceStatus(started_s=now_s, connected_s=now_s)
+        self._sent_status: SourceStatus | None = None
+
+    def add(self, records: Sequence[Record]) -> None:
+        """Note records that the topic has stored."""
+        newest = {
+            (key or b"", _shape(value)): (number, value, time_ms)
+            for number, (key, value, _, time_ms, _) in enumerate(records, self._number + 1)
+            if value and len(value) <= RECORD_BYTES_MAX and len(key or b"") <= KEY_BYTES_MAX
+        }
+        self._number += len(records)
+        self._active_at = now_s = self._clock()
+        latest = []
+        for (encoded_key, shape), (number, value, time_ms) in newest.items():
+            key = encoded_key.decode(errors="replace")
+            if previous := self._latest.get(key, shape):
+                cadence = after_gap(previous.cadence, now_s - previous.stored_s, is_repetition=value == previous.value)
+            else:
+                cadence = Cadence()
+            latest.append(LatestRecord(key, shape, value, time_ms, number, now_s, cadence))
+        latest.sort(key=lambda record: record.number)
+        with self._lock:
+            self._latest.update(latest)
+
+    def observe(self, status: SourceStatus) -> None:
+        """Note the source's current status."""
+        connected_s = self._status.connected_s
+        if self._status.outage and not status.outage:
+            self._active_at = connected_s = self._clock()
+        self._status = replace(status, started_s=self._status.started_s, connected_s=connected_s)
+
+    def update_after(self, number: int) -> DeviceUpdate:
+        """The records that a receiver lacks if it has those up to `number`."""
+        with self._lock:
+            records = list(takewhile(lambda record: record.number > number, reversed(self._latest)))
+        return replace(self._template, after=number, records=records[::-1], status=self._status, sent_s=self._clock())
+
+    def send(self) -> None:
+        """Send the changes, or a heartbeat if one is due. While the system process is unavailable, they wait."""
+        endpoint, now_s = Endpoint(), self._clock()
+        if not (endpoint.path and endpoint.token) or now_s < self._retry_at:
+            return
+        update = self.update_after(self._confirmed)
+        has_news = bool(update.records) or update.status != self._sent_status
+        if not has_news and now_s < self._sent_at + self._heartbeat_s(now_s):
+            return
+        try:
+            response = call_once(endpoint, "POST", PATH, msgspec.msgpack.encode(update), TIMEOUT_S)
+        except (Error, OSError):
+            self._retry_at = self._clock() + RETRY_S
+            return
+        self._confirmed = msgspec.json.decode(response, type=DeviceReceipt).number
+        self._sent_at = now_s
+        self._sent_status = update.status
+
+    def _heartbeat_s(self, now_s: float) -> float:
+        if self._status.is_exhaustive or not self._number:
+            return HEARTBEAT_S
+        return min(HEARTBEAT_S, SILENCE_FRACTION * (now_s - self._active_at))
+
+
+def _shape(value: bytes) -> int:
+    try:
+        return zlib.crc32(",".join(_decode_fields(value)).encode())
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return 0
