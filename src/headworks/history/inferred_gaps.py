@@ -34,7 +34,8 @@ from headworks.streams.client.interface import KafkaClient
 class ArchiveGaps:
     """`missing` has the periods that lack a file. The oldest files do not count, because users prune archives."""
 
-    def __init__(self, storage: Storage, index: FileIndex) -> None:
+    def __init__(self, storage: Storage, index: FileIndex, corrected: Sequence[tuple[int, int]]) -> None:
+        self._corrected = corrected
         self._storage, self._index = storage, index
         self._topic_id = ""
         self._gaps = list[FileGap]()
@@ -131,8 +132,8 @@ class ArchiveGaps:
         return self.without_recomputed(_spans(filter(None, overlaps)))
 
     def without_recomputed(self, parts: list[range]) -> list[range]:
-        """Subtract the periods of which the topic has only superseded results."""
-        for start_ms, end_ms in self._recomputed:
+        """Subtract the periods of which the topic has only superseded results or uncorrected rows."""
+        for start_ms, end_ms in (*self._recomputed, *self._corrected):
             before = [range(part.start, min(part.stop, start_ms)) for part in parts]
             after = [range(max(part.start, end_ms), part.stop) for part in parts]
             parts = list(filter(None, before + after))

@@ -14,6 +14,7 @@ import pyarrow as pa
 from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.file_index import TIME_MIN, FileIndex, Summary, may_have_keys
 from headworks.history.files.file_names import day_of
+from headworks.history.files.journal import read_journal
 from headworks.history.files.original_files import Head, file_prefix
 from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
 from headworks.history.files.writers import same_writers
@@ -33,12 +34,13 @@ class ArchiveSnapshot:
     """
 
     def __init__(self, storage: Storage, period: range, origin: str = "", kept_from_ms: int = TIME_MIN) -> None:
-        self._origin, self._kept_from_ms = origin, kept_from_ms
+        self._origin, self.kept_from_ms = origin, kept_from_ms
         self._expired_before_ms, self._uncompared = TIME_MIN, range(0)
         self.storage, self._period = storage, period
         self.files = self._listed = list[StoredFile]()
         self.index = FileIndex(storage)
-        self._evidence = ArchiveGaps(storage, self.index)
+        self.journal = read_journal(storage)
+        self._evidence = ArchiveGaps(storage, self.index, self.journal.corrected)
         self.writer, self.head = "", Head(0, {}, pa.schema([]))
 
     def list_all(self) -> None:
@@ -71,7 +73,7 @@ class ArchiveSnapshot:
     @property
     def _missing_days(self) -> list[str]:
         """The days of the period that have lost a file other than by retention."""
-        kept_from_ms, period = max(self._kept_from_ms, self._expired_before_ms), self._period
+        kept_from_ms, period = max(self.kept_from_ms, self._expired_before_ms), self._period
         unexpired = (part for part in self._evidence.missing if part.start >= kept_from_ms)
         return sorted(day_of(part.start) for part in unexpired if part.start < period.stop and part.stop > period.start)
 
@@ -96,7 +98,9 @@ class ArchiveSnapshot:
         period, committed, later = self._period, OffsetRanges(), OffsetRanges()
         ranges = offset_ranges(cluster, topic, period.start)
         if (oldest_ms := self._oldest_ms()) is None:
-            return [(ranges, period)]
+            if not self.journal.corrected:
+                return [(ranges, period)]
+            oldest_ms = self.journal.corrected[0][0]
         archived = offset_ranges(cluster, topic, oldest_ms)
         complete_from_ms = max([self._expired_before_ms, *(summary.newest_ms + 1 for summary in self._omitted())])
         for partition, offsets in ranges.items():
@@ -106,7 +110,7 @@ class ArchiveSnapshot:
             later[partition] = range(end, offsets.stop)
         parts = list[tuple[OffsetRanges, range]]()
         if before := range(period.start, min(period.stop, oldest_ms)):
-            lacks_files = period.start < max(self._kept_from_ms, complete_from_ms) or self._evidence.lacks_days(before)
+            lacks_files = period.start < max(self.kept_from_ms, complete_from_ms) or self._evidence.lacks_days(before)
             earlier = committed if lacks_files else self._evidence.until_last_gap(committed, archived)
             parts += [(earlier, part) for part in self._evidence.without_recomputed([before])]
         covered = range(max(period.start, oldest_ms), period.stop)

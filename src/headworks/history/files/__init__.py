@@ -6,5 +6,6 @@ file_index.py      the time range, keys and columns of each file
 origin.py          the topic that a file is a copy of; `writers.py`: the stage that wrote it
 due_files.py       the files to expire or merge; `expiry_mark.py` records how far retention has deleted
 merging.py         merges files, using `external_sort.py` and `day_files.py`; `lineage.py` records which were merged
+journal.py         lists loads and corrections; `handshake.py` coordinates them with the stage
 rewrite.py         replaces several files atomically
 """

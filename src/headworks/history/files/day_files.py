@@ -12,8 +12,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from headworks.foundation import files
+from headworks.history.files.external_sort import sorted_tables
 from headworks.history.files.file_names import DAY_MAX, DAY_MS
 from headworks.history.files.origin import ORIGIN
+from headworks.history.files.parquet_columns import TIME
 
 GROUP_ROWS, GROUP_BYTES = 65_536, 4 << 20  # a reader of one key decodes at least one row group
 FILE_GROUPS_MAX = 256  # and parses one footer
@@ -24,6 +26,13 @@ def day_numbers(table: pa.Table) -> pa.ChunkedArray:
     """The day of each row, counted from 1970 and clamped like `day_of`."""
     days = pc.divide(table["time"].cast(pa.int64()), DAY_MS)
     return pc.min_element_wise(pc.max_element_wise(days, 0), DAY_MAX).cast(pa.int32())
+
+
+def by_key_and_time(tables: Iterable[pa.Table], scratch: Path | None) -> Iterator[pa.Table]:
+    """Sort tables of one schema, in bounded memory."""
+    sortable = (table.set_column(1, "time", table["time"].cast(pa.int64())) for table in tables)
+    for table in sorted_tables(sortable, ("key", "time"), scratch):
+        yield table.set_column(1, "time", table["time"].cast(TIME))
 
 
 def rewrite_budget(new_rows: int) -> int:
@@ -55,7 +64,7 @@ def merged_writer(file: BinaryIO, schema: pa.Schema) -> pq.ParquetWriter:
 
 
 def _groups(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
-    for table in tables:
+    for table in filter(len, tables):
         parts = 1 + max(len(table) // GROUP_ROWS, table.nbytes // GROUP_BYTES)
         rows = -(-len(table) // parts)
         yield from (table.slice(start, rows) for start in range(0, len(table), rows))

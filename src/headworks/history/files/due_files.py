@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE
@@ -15,14 +16,20 @@ MERGED_FILES_MAX = 10_000  # original files in one merge
 
 
 def expired_files(summaries: dict[StoredFile, Summary], now: Moment, keep_s: float) -> list[StoredFile]:
-    """Original files expire in order, because a gap would keep a recompute from using the earlier ones."""
+    """Original files expire in order, because a gap would keep a recompute from using the earlier ones.
+
+    For the same reason, a file that a change has emptied expires only with a later one.
+    """
+    emptied = defaultdict[tuple[str, str], list[StoredFile]](list)
     cutoff, expired, held = now.cutoff(keep_s), list[StoredFile](), set[tuple[str, str]]()
     for file, summary in summaries.items():
         sequence, newest = (file.name.partition, file.name.writer), summary.newest_ms / 1000
         if not CLOCK_UNSET_BEFORE <= newest <= now.wall + AHEAD_S_MAX:  # from a wrong clock
             newest = file.modified_ns / 1e9
-        if (newest < cutoff or not summary.rows) and sequence not in held:
-            expired.append(file)
+        if not summary.rows:
+            emptied[sequence].append(file)
+        elif newest < cutoff and sequence not in held:
+            expired += [*emptied.pop(sequence, ()), file]
         elif file.name.is_original:
             held.add(sequence)
     return expired

@@ -6,6 +6,7 @@ import tempfile
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -21,7 +22,12 @@ _RUN = "headworks.sort.run"  # the column that breaks ties between runs
 def sorted_tables(tables: Iterable[pa.Table], by: Sequence[str], scratch: Path | None) -> Iterator[pa.Table]:
     """Sort tables of one schema by integer or string columns. A null string counts as empty."""
     levels: list[list[BinaryIO]] = [[]]  # runs of a higher level are longer and earlier
-    for table in regrouped(tables, RUN_BYTES):
+    parts = regrouped(tables, RUN_BYTES)
+    first = list(islice(parts, 2))
+    if len(first) == 1:
+        yield _sort(first.pop(), by)
+        return
+    for table in chain((first.pop(0) for _ in range(len(first))), parts):
         levels[0].append(_spill([_sort(table, by)], scratch))
         for level, runs in enumerate(levels):
             if len(runs) == FAN_IN:

@@ -84,7 +84,7 @@ class Columns:
     def schema(self) -> pa.Schema:
         """The schema that holds all records so far."""
         fields = [
-            pa.field(name, _arrow_type(column.type), metadata={FITS_DOUBLE: b"true"} if column.fits_double else None)
+            pa.field(name, arrow_type_of(column.type), metadata={FITS_DOUBLE: b"true"} if column.fits_double else None)
             for name, column in self._columns.items()
         ]
         return pa.schema([("key", pa.string()), ("time", TIME), *fields])
@@ -187,7 +187,7 @@ def exact_type(fields: Iterable[pa.Field]) -> pa.DataType | None:
     columns = {ColumnState(field_type_of(field.type), FITS_DOUBLE in (field.metadata or {})) for field in fields}
     for candidate in (*(column.type for column in columns), FLOAT64):
         if candidate != TEXT and all(column.type == candidate or _widens(column, candidate) for column in columns):
-            return _arrow_type(candidate)
+            return arrow_type_of(candidate)
     return None
 
 
@@ -198,7 +198,8 @@ def with_columns(table: pa.Table, schema: pa.Schema) -> pa.Table:
     return pa.Table.from_arrays(columns, schema=schema)
 
 
-def _arrow_type(field_type: FieldType) -> pa.DataType:
+def arrow_type_of(field_type: FieldType) -> pa.DataType:
+    """The inverse of `field_type_of`."""
     is_decimal = field_type.kind == "decimal"
     element = pa.decimal128(field_type.precision, field_type.scale) if is_decimal else _ARROW[field_type.kind]
     return pa.list_(pa.field("element", element)) if field_type.is_array else element
@@ -216,10 +217,10 @@ def field_type_of(arrow_type: pa.DataType) -> FieldType:
 def _array(values: list[Any], field_type: FieldType) -> pa.Array:
     """Raises an error unless the type holds every value exactly."""
     if not field_type.is_array and {*map(type, values)} - {type(None)} <= _NATIVE.get(field_type.kind, set()):
-        return pa.array(values, _arrow_type(field_type))
+        return pa.array(values, arrow_type_of(field_type))
     if field_type == TEXT:
         return pa.array([None if value is None else field_text(value) for value in values], pa.string())
-    return pa.array([coerce(value, field_type) for value in values], _arrow_type(field_type))
+    return pa.array([coerce(value, field_type) for value in values], arrow_type_of(field_type))
 
 
 def _doubles(values: list[Any]) -> pa.Array:

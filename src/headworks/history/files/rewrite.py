@@ -1,4 +1,4 @@
-"""Replaces several files of a Parquet directory atomically, for merging and for `hw stage recompute`.
+"""Replaces several files of a Parquet directory atomically, for merges, recomputes, loads and corrections.
 
 New files are prepared in the hidden directory `.PREFIX.staged`, without their extension, so that other tools ignore
 them. Renaming that directory to `.PREFIX.committed` is the commit. The files are then moved into place and the
@@ -29,7 +29,7 @@ class Rewrite:
         self._guarded = [directory, *backup_locks(home)]
         self._directory, self._pause = directory, pause
         self.staged = directory / f".{prefix}.staged"
-        self._committed = directory / f".{prefix}.committed"
+        self.committed = directory / f".{prefix}.committed"
         self._lock = directory / f".{prefix}.rewrite"
 
     @contextmanager
@@ -61,13 +61,13 @@ class Rewrite:
     @property
     def is_incomplete(self) -> bool:
         """Whether a commit was interrupted."""
-        return self._committed.exists()
+        return self.committed.exists()
 
     def commit(self, superseded: Sequence[str]) -> None:
         """Publish the staged files, which must be durable."""
         files.replace(self.staged / SUPERSEDED, "\n".join(superseded).encode(), durable=True, mode=0o666)
         with self.unobserved():
-            self.staged.rename(self._committed)
+            self.staged.rename(self.committed)
             files.sync(self._directory)
             self._apply()
 
@@ -81,7 +81,7 @@ class Rewrite:
         """The committed files that are not in place yet, by final name, and the names of superseded files."""
         if not self.is_incomplete:
             return {}, set()
-        paths = {name: self._committed / name for name in sorted(os.listdir(self._committed))}
+        paths = {name: self.committed / name for name in sorted(os.listdir(self.committed))}
         listing = paths.pop(SUPERSEDED, None)
         added = {name if name.startswith(".") else f"{name}.parquet": path for name, path in paths.items()}
         return added, set(listing.read_text(encoding="utf-8").splitlines() if listing else ())
@@ -94,4 +94,4 @@ class Rewrite:
         for name in superseded.intersection(os.listdir(self._directory)):
             (self._directory / name).unlink()
         files.sync(self._directory)
-        shutil.rmtree(self._committed)
+        shutil.rmtree(self.committed)

@@ -90,6 +90,12 @@ class DirectoryStorage:
             listed.append(StoredFile(name, location, status.st_size, status.st_mtime_ns))
         return listed
 
+    def read_hidden(self, name: str) -> bytes:
+        """Read an auxiliary file that a rewrite commits. Raises FileNotFoundError."""
+        with suppress(FileNotFoundError):
+            return (Rewrite(self.directory, self.prefix).committed / name).read_bytes()
+        return (self.directory / name).read_bytes()
+
     def footer(self, file: StoredFile) -> pq.FileMetaData:
         return pq.read_metadata(file.location)
 

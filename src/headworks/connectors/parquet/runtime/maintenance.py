@@ -23,6 +23,7 @@ from headworks.foundation.durations import backoff_s, duration
 from headworks.history.files.due_files import expired_files, next_merge
 from headworks.history.files.expiry_mark import mark_expired
 from headworks.history.files.file_index import TIME_MIN, FileIndex, Summary
+from headworks.history.files.journal import expired_undo_files
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
 from headworks.history.files.writers import same_writers, writer_of
@@ -85,6 +86,7 @@ class Maintenance:
             with rewrite.exclusive() as lock:
                 rewrite.complete()
                 remaining = self._expire(index, rewrite.unobserved())
+                self._expire_undo_files(storage, rewrite)
                 if not self._merges or not (originals := next_merge(remaining, index, time.time())):
                     return
                 rewrite.staged.mkdir()
@@ -114,6 +116,15 @@ class Maintenance:
         if damage:
             raise damage
         return sorted(summaries.keys() - expired)
+
+    def _expire_undo_files(self, storage: DirectoryStorage, rewrite: Rewrite) -> None:
+        if not self._keep_s:
+            return
+        before_ms = round(max(0, trusted_now().cutoff(self._keep_s)) * 1000)
+        if expired := expired_undo_files(storage, before_ms):
+            with rewrite.unobserved():
+                for path in expired:
+                    path.unlink()
 
     def _delete(self, expired: dict[StoredFile, Summary]) -> None:
         """The mark is written first, unless the storage is too full. Rows of a wrong clock cannot move it far."""

@@ -66,6 +66,7 @@ class S3Target(ParquetTarget):
         super().__init__(bucket.shown, name, every_s, stopping)
         self._bucket, self._by_date, self._etag = bucket, by_date, ""
         self._head, self._staging = f"{STATE}/{name}/last", f"{STATE}/{name}/staged"
+        self._handshake = None  # a bucket accepts no corrections
         self._staged: dict[str, str] = {}
         self._dates, self._new_dates = Counter[str](), Counter[str]()
 

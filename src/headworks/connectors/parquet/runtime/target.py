@@ -17,7 +17,7 @@ import re
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
@@ -29,6 +29,7 @@ from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.errors import Conflict, Unavailable
 from headworks.foundation import files
 from headworks.foundation.durations import duration
+from headworks.history.files.handshake import Handshake
 from headworks.history.files.lineage import POSITIONS
 from headworks.history.files.origin import ORIGIN, stage_origin
 from headworks.history.files.original_files import (
@@ -71,6 +72,7 @@ class ParquetTarget:
         self._buffer, self._since = RecordBuffer(), 0.0
         self.maintenance: Maintenance | None = None
         self.origin = ""
+        self._handshake: Handshake | None = Handshake(DirectoryStorage(self._directory, TAG.sub("", name)))
 
     @property
     def warning(self) -> str:
@@ -98,8 +100,13 @@ class ParquetTarget:
             if max(numbers, default=0) > self._number:
                 newest = self._path(max(numbers))
                 self._resume_from(newest, newest.name, max(numbers))
+            self._adopt_columns()
         self._positions, self._stored = dict(self.written), dict(self.written)
         return self.written
+
+    def _adopt_columns(self) -> None:
+        if self._handshake:
+            self._schema = self._handshake.columns_after(self._name, self._number, self._schema)
 
     def head(self) -> Head:
         """Read the latest commit, without disturbing the writer."""
@@ -138,8 +145,16 @@ class ParquetTarget:
     def tick(self) -> None:
         if self.maintenance:  # not in `open`, which commands also call
             self.maintenance.start()
-        if self._buffer.count and time.monotonic() - self._since >= self.delay_s:
+        is_due = time.monotonic() - self._since >= self.delay_s
+        if self._handshake:
+            self._handshake.complete_commit()
+            is_due |= self._handshake.take_flush_request()
+        if self._buffer.count and is_due and not self._is_paused():
             self._finish()
+
+    def _is_paused(self) -> bool:
+        with self._translated_errors():
+            return self._handshake is not None and self._handshake.is_paused
 
     def flush(self) -> None:
         """See `Target`. A position that has moved without any row goes to the hidden file."""
@@ -161,6 +176,14 @@ class ParquetTarget:
 
     def _finish(self) -> None:
         """Write the buffered records to the next file."""
+        with ExitStack() as stack:
+            if self._handshake:
+                with self._translated_errors():
+                    stack.enter_context(self._handshake.writing())
+                    self._adopt_columns()
+            self._commit()
+
+    def _commit(self) -> None:
         columns, metadata = Columns(self._schema), self._metadata(self._number + 1)
         path = self._path(self._number + 1)
         self._write_files(columns, metadata)
