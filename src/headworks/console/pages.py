@@ -48,6 +48,7 @@ TYPES = {
 IMPORT = re.compile(r'^import \{([^}]*)\} from "([^"]+)";$', re.MULTILINE)
 EXPORT = re.compile(r"^export (?=(?:const|class|function|async function) (\w+))", re.MULTILINE)
 OTHER = re.compile(r"^(?:import|export)\b.*|\bimport\(.*", re.MULTILINE)
+JSDOC = re.compile(r"/\*\*\s.*?\*/", re.DOTALL)  # its types may be imported
 
 
 class _Page(NamedTuple):
@@ -130,6 +131,6 @@ def _add(files: Mapping[str, str], name: str, blocks: dict[str, str], importers:
     text = IMPORT.sub(replace_import, text)
     names = EXPORT.findall(text)
     text = EXPORT.sub("", text)
-    if other := OTHER.search(text):
+    if other := OTHER.search(JSDOC.sub("", text)):
         raise ValueError(f"cannot bundle this line of {name}: {other[0]}")
     blocks[name] = f'{{ // {name}\n{text}\nmodules["{name}"] = {{ {", ".join(names)} }};\n}}\n'

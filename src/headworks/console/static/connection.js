@@ -1,9 +1,11 @@
 // The connection to the console server: requests with `get` and `post`, and live updates over one WebSocket. Pages get all their
 // data through this module.
 
+import { byName } from "./natural_order.js";
+
 const SILENT_MS = 4500; // the server sends a heartbeat every two seconds
 const DEAD_MS = 15_000; // a half-open connection, as after a laptop's suspend, never closes by itself
-const RETRY_MS = [300, 700, 1500, 3000];
+const RETRY_MS = [300, 700, 1500];
 const ANSWER_MS = 100_000; // without a timeout, a request over a dead link would hang forever
 
 export class Fault extends Error {
@@ -16,8 +18,8 @@ export class Fault extends Error {
 /** The client's state. `counts`: units by kind, or null until loaded. `names`: all unit names, after `loadNames`. `lost`: when
  *  contact was lost, in ms. `stopped`: when the user disabled live updates, in seconds. `paused`: units with paused schedules, and
  *  who paused them. `nodes`: `{ name, here, lost, seen_at, units, problems }` for each node; empty on a standalone platform.
- *  `alerts`: the counts of `console/alert_list.py`. */
-export const known = { counts: null, alerts: null, names: new Set(), me: null, zone: "UTC", away: "", lost: 0, heard: 0, stopped: 0, paused: new Map(), pauses: [], nodes: [] };
+ *  `alerts`: the counts of `console/alert_list.py`. `reconnected`: when the last outage ended, in ms. */
+export const known = { counts: null, alerts: null, names: new Set(), me: null, zone: "UTC", away: "", lost: 0, reconnected: 0, heard: 0, stopped: 0, paused: new Map(), pauses: [], nodes: [] };
 
 /** `edge-1` for `main/web@edge-1`; empty for a local name. */
 export const nodeIn = (name) => name.split("@")[1] ?? "";
@@ -27,9 +29,9 @@ export const nodeOf = (name) => known.nodes.find((node) => (nodeIn(name) ? node.
 /** Qualify an instance with its node. In a deployed app, the bare name would match instances on all nodes. */
 export const exactly = (name) => (known.nodes.length && !nodeIn(name) ? `${name}@${nodeOf(name).name}` : name);
 
-const listeners = { units: new Set(), events: new Set(), output: new Set(), state: new Set(), nodes: new Set(), alerts: new Set() };
+const listeners = { units: new Set(), events: new Set(), output: new Set(), state: new Set(), nodes: new Set(), alerts: new Set(), reconnected: new Set() };
 /** Subscribe to changes of `units` (with their names, or null for many, and whether this is the initial update), new `events`, new
- *  `output` of the followed unit, the connection `state`, `nodes`, or the counts of `alerts`. */
+ *  `output` of the followed unit, the connection `state`, `nodes`, the counts of `alerts`, or the end of an outage (`reconnected`). */
 export function on(kind, listener) {
   listeners[kind].add(listener);
   return () => listeners[kind].delete(listener);
@@ -40,6 +42,34 @@ let clockAt = Date.now() / 1000;
 let clockSet = performance.now();
 /** Unix time on the platform's clock. */
 export const now = () => clockAt + (performance.now() - clockSet) / 1000;
+
+let reads = new AbortController();
+
+/** A read that is pending at the end of an outage may be stuck on a dead connection, so it is sent again.
+ *  @returns {Promise<any>} */
+async function read(path) {
+  const { signal } = reads;
+  const attempt = new AbortController();
+  const abort = () => attempt.abort();
+  const timer = setTimeout(abort, ANSWER_MS);
+  signal.addEventListener("abort", abort);
+  try {
+    return await call(path, { signal: attempt.signal });
+  } catch (fault) {
+    if (signal.aborted) return read(path);
+    throw fault;
+  } finally {
+    clearTimeout(timer);
+    signal.removeEventListener("abort", abort);
+  }
+}
+
+function resume() {
+  known.reconnected = performance.now();
+  reads.abort();
+  reads = new AbortController();
+  tell("reconnected");
+}
 
 async function call(path, options) {
   let answer;
@@ -62,12 +92,12 @@ async function call(path, options) {
 }
 
 /** Query the platform's API: `get("v1/units")`. */
-export const get = (path) => call(`api/${path}`);
+export const get = (path) => read(`api/${path}`);
 /** Post to the platform's API: `post("v1/requests", {…})`. */
 export const post = (path, body) => call(`api/${path}`, { method: "POST", body: JSON.stringify(body) });
 
 /** A page of the alert list. `query` is as in `console/alert_list.py`. */
-export const loadAlerts = (query) => call(`alerts?${new URLSearchParams({ query: JSON.stringify(query) })}`);
+export const loadAlerts = (query) => read(`alerts?${new URLSearchParams({ query: JSON.stringify(query) })}`);
 /** Sample the records of a stage: `{ stage, input }`. */
 export const preview = (body) => call("preview", { method: "POST", body: JSON.stringify(body) });
 /** Redrive dead letters: `{ topic, skip_undeliverable }`. */
@@ -76,7 +106,11 @@ export const redrive = (body) => call("redrive", { method: "POST", body: JSON.st
 /** The time zones that a user can choose. */
 export const loadZones = () => call("zones");
 /** `request`: JSON, as in `operations/charts/request.py`. */
-export const loadChart = (request) => call(`chart?${new URLSearchParams({ request })}`);
+export async function loadChart(request) {
+  const result = await read(`chart?${new URLSearchParams({ request })}`);
+  result.series?.sort(byName);
+  return result;
+}
 
 /** Load the current user and platform, unless the page has embedded them. */
 export async function loadMe(me = null) {
@@ -239,6 +273,7 @@ function take(message) {
     if (known.lost || known.away !== message.away) {
       known.lost = 0;
       known.away = message.away;
+      if (!known.away) resume();
       tell("state");
     }
   }
@@ -247,6 +282,8 @@ function take(message) {
 
 /** Whether the page may be stale. */
 export const isLost = () => known.lost > 0 && performance.now() - known.lost > 1000;
+
+export const isOutdated = () => isLost() || Boolean(known.away);
 
 /** Whether HTTP works but the WebSocket does not. */
 export const isRefused = () => answered > 2;
