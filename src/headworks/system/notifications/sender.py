@@ -115,7 +115,8 @@ def compose(
         output = last_output(home, notice.id, run, redactor) if run else []
         id = _cluster_wide_id(notice, node)
         link = console and f"{console}/#/{_console_page(notice, redactor.identifier(id))}"
-        records.append({"topic": EVENTS_TOPIC, "value": value, "output": output, "link": link})
+        labels = redactor.cleaned(notice.alert.problem.labels)
+        records.append({"topic": EVENTS_TOPIC, "value": value, "output": output, "link": link, "labels": labels})
     return alert_of(records, platform, socket.gethostname(), home=str(home))
 
 
