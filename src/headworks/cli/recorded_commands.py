@@ -29,7 +29,7 @@ READ_ONLY = frozenset({
     "stage try", "status", "store get", "store ls", "store watch", "test", "topic describe", "topic export",
     "topic lag", "topic limits", "topic ls", "topic tail", "validate", "values get", "values ls", "values watch",
     "values devices",
-    "version", "versions", "volume ls", "why",
+    "version", "versions", "volume ls", "why", "topic history",
 })  # fmt: skip
 # The endpoints that these call record their changes. For any other change, they call `record_change`.
 RECORDED_BY_API = frozenset({
@@ -47,7 +47,7 @@ RECORDED_HERE = frozenset({
     "self-update", "service clone", "service exec", "service import", "service recover", "service replace",
     "service rm", "service upgrade", "stage recompute", "stage replay", "store host", "store recover", "topic empty",
     "topic forget", "topic import", "topic migrate", "topic produce", "topic redrive", "topic repair", "topic replicas",
-    "topic reset", "topic rm", "volume apply", "volume rm",
+    "topic reset", "topic rm", "volume apply", "volume rm", "topic correct",
 })  # fmt: skip
 _PREVIEWS = ("only_plan", "only_print", "only_wait", "dry_run", "list")
 # Besides flags and numbers, only these parameters are recorded. Others may hold data or secrets.

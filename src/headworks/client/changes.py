@@ -26,7 +26,7 @@ class DirectChange:
     def __init__(self, home: Path, action: str, subjects: Sequence[str] = (), **fields: Any) -> None:
         self._home, self._pending = home.absolute(), PendingChange(home)
         self._record = {"id": self._pending.id, "at": time.time(), "action": action, "subjects": list(subjects)}
-        self._record |= {"outcome": "interrupted", **({} if "by" in fields else _author(home)), **fields}
+        self._record |= {"outcome": "interrupted", **({} if "by" in fields else author_of(home)), **fields}
 
     def begin(self) -> None:
         """Ensure that the change is recorded even if this process is killed."""
@@ -58,7 +58,8 @@ def record_change(
     DirectChange(home, action, subjects, **fields).finish(outcome, error)
 
 
-def _author(home: Path) -> dict[str, str]:
+def author_of(home: Path) -> dict[str, str]:
+    """Who runs this command: `by`, and the `app` or `account` if there is one."""
     if Acting.process.startswith("shell."):
         return {"by": bytes.fromhex(Acting.process.rpartition(".")[2]).decode()}
     if Acting.process:

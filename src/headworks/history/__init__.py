@@ -7,6 +7,7 @@ snapshot.py       the reader: the archive and the topic at one instant
 inferred_gaps.py  notices files that were deleted or moved; `overlap.py` finds their records in the topic
 topic_chunks.py   reads the topic
 files/            the file formats, merging and expiry
+changes/          loads and corrections
 """
 
 import os

@@ -38,6 +38,14 @@ def archive_of_topic(home: Path, platform: PlatformSpec, topic: str) -> ParquetA
     return None
 
 
+def required_archive(home: Path, platform: PlatformSpec, topic: str) -> ParquetArchive:
+    """`archive_of_topic`, which raises NotFound."""
+    if (archive := archive_of_topic(home, platform, topic)) is None:
+        hint = f'add a stage on this node that copies the topic unchanged: {{from: {topic}, to: "parquet:archive/"}}'
+        raise NotFound(f"cannot find an archive of the topic {topic}", hint=hint)
+    return archive
+
+
 class ParquetArchive:
     """The first Parquet target of a stage. `warning` is set if it has others."""
 
@@ -49,7 +57,8 @@ class ParquetArchive:
         targets = _targets(stage, kind)
         if not targets or TARGETS[targets[0].kind].problem(targets[0]):
             raise Refused(f"cannot read {name}: its target address is invalid", hint=f"hw why {name}")
-        self._name, self._target, self._directory = name, targets[0], launch.directory
+        self.name, self._target, self._directory = name, targets[0], launch.directory
+        self.is_local = self._target.kind in LOCAL_ARCHIVE_KINDS
         extra = TARGETS[self._target.kind].scheme.extra
         if extra and not is_installed(extra):
             message = f"cannot read {self._target.shown}: the extra `{extra}` is not installed"
@@ -72,7 +81,7 @@ class ParquetArchive:
             snapshot.list_all()
             if not snapshot.files:
                 hint = "the stage writes a file after each `every` interval (default: 1h), and when it stops"
-                raise NotFound(f"cannot read {self._name}: {self._target.shown} has no files of this stage", hint=hint)
+                raise NotFound(f"cannot read {self.name}: {self._target.shown} has no files of this stage", hint=hint)
             yield snapshot
 
     @contextmanager

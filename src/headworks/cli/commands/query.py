@@ -11,9 +11,9 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import output_options
+from headworks.cli.query_extra import require_query_extra
 from headworks.cli.remote.policy import check_topic
 from headworks.errors import Refused
-from headworks.extras import install_command, is_installed
 from headworks.operations.platform_zone import zone_of
 
 
@@ -38,13 +38,7 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     """
     if as_csv and not cli.is_person:
         raise Refused("cannot use --csv with another output format", hint="omit --json and -o")
-    if not is_installed("query") and not cli.is_restricted:
-        from headworks.operations.extra_packages import install_extras
-
-        install_extras(cli.message, cli.home, ["query"])
-    if not is_installed("query"):
-        message = "cannot run the query: the extra `query` is not installed"
-        raise Refused(message, hint=install_command("query"), code="missing_package")
+    require_query_extra(cli, "run the query")
     from headworks.cli import query_output
     from headworks.operations.query import engine, scan, tables
 

@@ -15,6 +15,7 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import home_option, output_options
+from headworks.cli.topics.history_commands import correct, history
 from headworks.client import Answer
 from headworks.client.grant import as_platform
 from headworks.client.responses import AcknowledgedIncidents, Stages, Topics
@@ -443,6 +444,10 @@ def migrate(cli: CliContext, service: str, force: bool, abort: bool) -> None:
     else:
         result = migrate_topics(cli.client(), service, cli.message, force=force)
         cli.show(result, _migration_lines, lambda result: [result["service"]])
+
+
+topic.add_command(history)
+topic.add_command(correct)
 
 
 def _migration_lines(result: Answer, _: object) -> list[str]:

@@ -30,6 +30,7 @@ RULES = {
     **_rules("health, next, console, query, topic ls, topic lag, topic tail, values ls, values get", "viewer"),
     **_rules("values devices", "viewer"),
     **_rules("alert ls, alert history, alert silences, node ls, service ls, volume ls, topic describe", "viewer"),
+    **_rules("topic history", "viewer"),
     **_rules("alert ack, alert silence, alert unsilence", "responder"),
     **_rules("alert retire, topic redrive, topic reset", "operator"),
     **_rules("start, stop, reload, hold, unhold, pause, resume, cancel", "operator", in_app=True),
@@ -45,7 +46,7 @@ RULES = {
     **_rules("service clone, service exec, service export, service import, service recover", "admin"),
     **_rules("service replace, service rm, service upgrade", "admin"),
     **_rules("topic ack, topic empty, topic forget, topic limits, topic migrate", "admin"),
-    **_rules("topic produce, topic repair, topic replicas, topic rm", "admin"),
+    **_rules("topic produce, topic repair, topic replicas, topic rm, topic correct", "admin"),
     **_rules("stage ack, stage recompute, stage replay, stage try, values set, values watch", "admin"),
     **_rules("store get, store host, store ls, store move, store put, store recover, store rm, store watch", "admin"),
     **_rules("node accept, node address, node drain, node invite, node join, node label, node rm", "admin"),
@@ -70,7 +71,16 @@ SENT_PATHS = {
 STDOUT_PATHS = ("backup", "service export")  # these accept `-`
 STDIN_COMMANDS = ("exec", "service exec", "session", "top", "secret set", "secret sync")
 # These read the configuration or start the broker, which the API permits only to administrators.
-PRIVILEGED_READERS = ("plan", "query", "topic ls", "topic lag", "topic tail", "topic describe", "topic redrive")
+PRIVILEGED_READERS = (
+    "plan",
+    "query",
+    "topic ls",
+    "topic lag",
+    "topic tail",
+    "topic describe",
+    "topic history",
+    "topic redrive",
+)
 INTERNAL_TOPICS = ("logs", "events", "store.changes")  # they are not redacted
 
 

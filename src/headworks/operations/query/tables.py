@@ -15,7 +15,7 @@ from headworks.client import Client
 from headworks.connectors.table import ARCHIVE_KINDS
 from headworks.errors import Corrupt, NotFound
 from headworks.foundation.sizes import pluralize
-from headworks.history.archives import ParquetArchive, archive_of_topic, archive_stages
+from headworks.history.archives import ParquetArchive, archive_stages, required_archive
 from headworks.history.snapshot import ArchiveSnapshot
 from headworks.history.topic_chunks import chunks_in, offset_ranges
 from headworks.native.files import link_file
@@ -89,9 +89,7 @@ class TableCatalog:
 
     def _history(self, name: str, directory: Path) -> Files:
         client = self._client()
-        if (archive := archive_of_topic(client.home, applied_spec(client), name)) is None:
-            hint = f'add a stage on this node that copies the topic unchanged: {{from: {name}, to: "parquet:archive/"}}'
-            raise NotFound(f"cannot find an archive of the topic {name}", hint=hint)
+        archive = required_archive(client.home, applied_spec(client), name)
         with connected(client) as (cluster, topics_info):
             snapshot = self._locks.enter_context(archive.history(self.scan.period, cluster, name))
             recent = self._topic(cluster, name, TopicReader(client, name, topics_info), directory, archive=snapshot)

@@ -1,0 +1,180 @@
+"""`hw topic history` and `hw topic correct`. `history_views.py` formats their results."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import time
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from headworks.cli.context import CliContext
+from headworks.cli.options import output_options
+from headworks.errors import Refused
+from headworks.operations.platform_zone import PlatformZone, zone_of
+
+if TYPE_CHECKING:  # these need an extra
+    from headworks.history.changes.edits import Edit
+    from headworks.history.files.journal import Journal
+    from headworks.operations.topics.history_changes import ThrottledProgress
+
+_ASSIGNMENT = re.compile(r'\s*(?:"((?:[^"]|"")+)"\s*|([^=]+))=(.*\S)\s*', re.DOTALL)
+
+
+@click.command()
+@click.argument("name")
+@output_options
+@click.pass_obj
+def history(cli: CliContext, name: str) -> None:
+    """Show a topic's history: its extent, gaps and changes."""
+    from headworks.cli.query_extra import require_query_extra
+    from headworks.cli.remote.policy import check_topic
+    from headworks.cli.topics.history_views import overview_view
+
+    if cli.is_restricted:
+        check_topic(name)
+    require_query_extra(cli, "show the history")
+    from headworks.operations.topics.history_overview import history_overview
+
+    cli.show(history_overview(cli.client(), name), partial(overview_view, zone=history_zone(cli).rules))
+
+
+@click.command()
+@click.argument("name")
+@click.option("--from", "start", metavar="TIME", help="Start of the range, such as 3d, 2026-05-01 or earliest.")
+@click.option("--until", "end", metavar="TIME", help="Exclusive end of the range.")
+@click.option("--key", "keys", multiple=True, metavar="KEY", help="Only this key; `*` matches any text. Repeatable.")
+@click.option("--where", metavar="CONDITION", help="Only the rows that meet a condition in DuckDB's SQL.")
+@click.option("--delete", is_flag=True, help="Delete the rows.")
+@click.option("--set", "assignments", multiple=True, metavar="COLUMN=EXPRESSION", help="Change values. Repeatable.")
+@click.option("--deduplicate", is_flag=True, help="Delete exact copies of other rows.")
+@click.option("--retype", "types", multiple=True, metavar="COLUMN=TYPE", help="Change a field's type. Repeatable.")
+@click.option("--undo", type=click.IntRange(min=1), metavar="NUMBER", help="Revert a load or correction.")
+@click.option("--replace", is_flag=True, help="With a new key or time, overwrite the values that are there.")
+@click.option("--note", default="", help="The reason, for `hw topic history`.")
+@click.option("--yes", is_flag=True, help="Change the history instead of previewing the effect.")
+@output_options
+@click.pass_obj
+def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
+    """Delete, change or rename archived readings.
+
+    Rewrites the files of the topic's archive. Every change can be undone. Times are in the platform's zone.
+
+    \b
+    Examples:
+      hw topic correct readings --from 7d --where 'kw > 9000' --delete
+      hw topic correct readings --key press-1 --from 2026-03-02 --set 'kwh = kwh / 10'
+      hw topic correct readings --key old --from earliest --set "key = 'new'"
+    """
+    from headworks.cli.query_extra import require_query_extra
+
+    _check_usage(choice)
+    require_query_extra(cli, "correct the history")
+    from headworks.operations.topics.history_changes import ThrottledProgress
+
+    period = period_of(history_zone(cli), choice["start"], choice["end"])
+    run_change(cli, name, partial(_edit, choice, period), choice, ThrottledProgress(cli.message))
+
+
+def _check_usage(choice: Mapping[str, Any]) -> None:
+    if sum(bool(choice[action]) for action in ("delete", "assignments", "deduplicate", "types", "undo")) != 1:
+        raise click.UsageError("use exactly one of --delete, --set, --deduplicate, --retype and --undo")
+    texts = [*choice["keys"], *choice["assignments"], *choice["types"], choice["where"], choice["end"]]
+    if any(text is not None and (not text.strip() or re.search("[\ud800-\udfff]", text)) for text in texts):
+        raise click.UsageError("an option is empty, or is not valid UTF-8")
+    selects_rows = choice["keys"] or choice["where"] or choice["end"] or choice["start"] not in (None, "earliest")
+    if choice["types"] or choice["undo"]:
+        if selects_rows:
+            raise click.UsageError("--retype and --undo apply to the whole history; omit the range, --key and --where")
+    elif not choice["start"]:
+        raise click.UsageError(
+            "specify the start of the range with --from; use `--from earliest` for the whole history"
+        )
+    if choice["replace"] and not choice["assignments"]:
+        raise click.UsageError("--replace needs --set")
+
+
+def _edit(choice: Mapping[str, Any], period: range, journal: Journal) -> Edit:
+    from headworks.history.changes import edits
+    from headworks.history.changes.undo import Undo
+
+    selection = edits.RowSelection(period, choice["keys"], choice["where"] or "")
+    if choice["undo"]:
+        return Undo(journal, choice["undo"])
+    if choice["types"]:
+        return edits.Retype(_assigned("--retype", choice["types"], "celsius=float"))
+    if choice["assignments"]:
+        assignments = _assigned("--set", choice["assignments"], "kwh = kwh / 10")
+        return edits.Update(selection, assignments, replace=choice["replace"])
+    return edits.Delete(selection) if choice["delete"] else edits.Deduplicate(selection)
+
+
+def _assigned(option: str, texts: Sequence[str], example: str) -> dict[str, str]:
+    assigned = dict[str, str]()
+    for text in texts:
+        if not (match := _ASSIGNMENT.fullmatch(text)):
+            raise Refused(f"cannot parse {option} {text[:80]!r}", hint=f"write it like {option} '{example}'")
+        name = (match[1].replace('""', '"') if match[1] else match[2].strip()).casefold()
+        if name in assigned:
+            raise Refused(f"cannot use {option} twice for the column `{name[:80]}`")
+        assigned[name] = match[3].strip()
+    return assigned
+
+
+def history_zone(cli: CliContext) -> PlatformZone:
+    """These commands use the platform's zone in either version of the configuration."""
+    return zone_of(cli.client())._replace(edition=2)
+
+
+def period_of(zone: PlatformZone, start: str | None, end: str | None) -> range:
+    """The range of `--from` and `--until`, in milliseconds."""
+    from headworks.history.changes.workspace import SQL_TIME
+
+    def time_ms(text: str) -> int:
+        return min(max(round(zone.instant(text, now, lambda _: None) * 1000), SQL_TIME.start), SQL_TIME.stop)
+
+    now = time.time()
+    start_ms = SQL_TIME.start if start is None or start == "earliest" else time_ms(start)
+    if not (period := range(start_ms, SQL_TIME.stop if end is None else time_ms(end))):
+        raise Refused("cannot use the time range: it is empty", hint="set --from to a time before --until")
+    return period
+
+
+def run_change(
+    cli: CliContext,
+    name: str,
+    edit_for: Callable[[Journal], Edit],
+    choice: Mapping[str, Any],
+    progress: ThrottledProgress,
+) -> None:
+    """Preview or commit a change, and print its effect. `choice` has the parameters `note` and `yes`."""
+    from headworks.cli.topics.history_views import change_view
+    from headworks.history.changes.editor import ChangeOrder
+    from headworks.operations.topics.history_changes import change_history
+
+    order = ChangeOrder(note=choice["note"], description=_given_options(), is_confirmed=choice["yes"])
+    view = partial(change_view, zone=history_zone(cli).rules)
+    response = change_history(cli.client(), name, edit_for, order, progress)
+    cli.show(response, view)
+    if response["has_effect"] and not choice["yes"]:
+        cli.message("nothing was changed; add --yes to apply this")
+
+
+def _given_options() -> str:
+    """The arguments that determine the change, as a shell would take them."""
+    context, words = click.get_current_context(), list[str]()
+    for parameter in context.command.params:
+        value = context.params.get(parameter.name or "")
+        if not value or parameter.name in ("name", "note", "yes"):
+            continue
+        for item in value if isinstance(value, tuple) else [value]:
+            words += parameter.opts[-1:] if isinstance(parameter, click.Option) else []
+            words += [] if item is True else [_quoted(str(getattr(item, "name", item)))]
+    return " ".join(words)
+
+
+def _quoted(text: str) -> str:
+    return f'"{text}"' if "'" in text and not re.search(r'["$`\\!]', text) else shlex.quote(text)

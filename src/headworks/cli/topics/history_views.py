@@ -1,0 +1,94 @@
+"""Formats the extent of a topic's history, and the effect of a load or correction."""
+
+from __future__ import annotations
+
+import shlex
+from datetime import tzinfo
+
+from headworks.cli.text import Display, columns
+from headworks.client import Answer
+from headworks.foundation.sizes import pluralize
+from headworks.operations.times import clock
+
+KEYS_MAX = 8
+AT_MAX = 253_402_000_000  # shortly before the year 10000
+
+
+def overview_view(response: Answer, display: Display, zone: tzinfo) -> list[str]:
+    """`hw.topic-history/1`."""
+    stored = f"{pluralize(response['rows'], 'row')} in {pluralize(response['files'], 'file')}"
+    lines = [f"{response['archive']} has {stored}{_extent(response, zone)}"]
+    rows = [
+        [
+            str(change["number"]),
+            _clock(change["at"], zone),
+            change["by"],
+            f"{change['removed']:,}",
+            f"{change['added']:,}",
+            change["note"] or "-",
+            _description(change),
+        ]
+        for change in response["changes"]
+    ]
+    if not rows:
+        return [*lines, "no loads or corrections"]
+    return [*lines, "", *columns(["CHANGE", "AT", "BY", "REMOVED", "ADDED", "NOTE", "COMMAND"], rows, display)]
+
+
+def _description(change: Answer) -> str:
+    undone = f"(undone by {change['undone_by']}) " if change["undone_by"] else ""
+    return f"{undone}{'load' if change['action'] == 'load' else 'correct'} {change['description']}"
+
+
+def change_view(response: Answer, display: Display, zone: tzinfo) -> list[str]:
+    """`hw.history-change/1`."""
+    notes = [f"the history already has {response['skipped']:,} of the rows"] if response["skipped"] else []
+    notes += [f"warning: {warning}" for warning in response["warnings"]]
+    if not response["has_effect"]:
+        return ["nothing to change", *notes]
+    lines = [_summary(response) + _extent(response, zone)]
+    if keys := dict.fromkeys(map(_keys, filter(None, [response["removed_keys"], response["added_keys"]]))):
+        lines.append(f"keys: {' -> '.join(keys)}")
+    if rows := list(map(_column_row, response["columns"])):
+        lines += columns(["COLUMN", "TYPE", "OLD VALUES", "NEW VALUES", "OLD SUM", "NEW SUM"], rows, display)
+    lines += notes
+    if response["done"]:
+        undo = f"hw topic correct {shlex.quote(response['topic'])} --undo {response['number']}"
+        lines.append(f"recorded as change {response['number']}; to revert it: {undo}")
+        lines += [f"to update derived results: {command}" for command in response["recompute"]]
+    return lines
+
+
+def _summary(response: Answer) -> str:
+    removed, added = (pluralize(response[name], "row") for name in ("removed", "added"))
+    if response["removed"] and response["added"]:
+        verb, past, subject = "replace", "replaced", f"{removed} with {added}"
+    elif response["removed"]:
+        verb, past, subject = "delete", "deleted", removed
+    elif response["added"]:
+        verb, past, subject = "add", "added", added
+    else:
+        verb, past, subject = "convert", "converted", pluralize(response["rewritten_files"], "file")
+    return f"{past} {subject}" if response["done"] else f"would {verb} {subject}"
+
+
+def _keys(keys: list[str]) -> str:
+    return ", ".join(keys[:KEYS_MAX]) + (" and more" if keys[KEYS_MAX:] else "")
+
+
+def _column_row(effect: Answer) -> list[str]:
+    former, current = effect["former_type"], effect["type"]
+    types = " -> ".join(dict.fromkeys([former, current])) if former else f"{current} (new)"
+    sums = ["-" if effect[name] is None else f"{effect[name]:,.12g}" for name in ("removed_sum", "added_sum")]
+    return [effect["name"], types, f"{effect['removed_values']:,}", f"{effect['added_values']:,}", *sums]
+
+
+def _extent(rows: Answer, zone: tzinfo) -> str:
+    if rows["oldest_at"] is None:
+        return ""
+    return f", from {_clock(rows['oldest_at'], zone)} to {_clock(rows['newest_at'], zone)} {zone}"
+
+
+def _clock(at: float, zone: tzinfo) -> str:
+    """A device's clock can be outside the calendar."""
+    return clock(min(max(at, 0), AT_MAX), zone=zone)

@@ -1,0 +1,185 @@
+"""The corrections of `hw topic correct`. Each computes the rows to remove and to add."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple, Protocol
+
+import pyarrow as pa
+
+from headworks.connectors.fields import field_type
+from headworks.errors import Refused
+from headworks.history.changes.database import expression, identifier
+from headworks.history.changes.reconciling import RANK, Reconciler
+from headworks.history.changes.workspace import ROW, SQL_TIME, Workspace
+from headworks.history.files.journal import Action
+from headworks.history.files.parquet_columns import PRECISION_MAX, arrow_type_of
+from headworks.history.files.row_groups import ANY_KEY
+from headworks.model.field_types import DECIMAL, JSON
+
+
+class Edit(Protocol):
+    """`period` must be archived for the edit to be complete. It may narrow during `compute`."""
+
+    action: Action
+    period: range
+    changes_types: bool  # so the stage must write no file from the start
+
+    def compute(self, workspace: Workspace) -> None:
+        """Raises Refused or `duckdb.Error`."""
+
+
+class RowSelection(NamedTuple):
+    """In `keys`, `*` matches any text. `where` is a DuckDB expression."""
+
+    period: range = SQL_TIME
+    keys: tuple[str, ...] = ()
+    where: str = ""
+
+    @property
+    def condition(self) -> str:
+        """The condition in SQL, for the rows of `days`."""
+        patterns = (re.sub(r"[%_\\]", r"\\\g<0>", key).replace("*", "%").replace("'", "''") for key in self.keys)
+        keys = " or ".join(f"key like '{pattern}' escape '\\'" for pattern in patterns) or "true"
+        return f"(case when {keys} then {expression(self.where or 'true')} end)"
+
+    def days(self, workspace: Workspace) -> Iterator[int]:
+        """Fill the table `stored` for each day. Without any, it is empty once, so that the SQL is still checked."""
+        prefixes = [key.partition("*")[0] for key in self.keys] or ANY_KEY
+        for day in workspace.each("reading", workspace.stored_days(self.period) or [0]):
+            workspace.read_day(day, workspace.columns.before, self.period, prefixes)
+            if workspace.database.type_of(self.condition, "stored") != "boolean":
+                raise Refused("--where is not a condition", hint="write a comparison, such as `kw > 9000`")
+            yield day
+
+
+class _SelectingEdit:
+    changes_types = False
+
+    def __init__(self, selection: RowSelection) -> None:
+        self._selection = selection
+        self.period = selection.period
+
+
+class Delete(_SelectingEdit):
+    """Removes the selected rows."""
+
+    action: Action = "delete"
+
+    def compute(self, workspace: Workspace) -> None:
+        """See `Edit`."""
+        for _ in self._selection.days(workspace):
+            workspace.remove(f"from stored where {self._selection.condition}")
+
+
+class Deduplicate(_SelectingEdit):
+    """Keeps the first of the rows that are equal in key, time and all fields."""
+
+    action: Action = "deduplicate"
+
+    def compute(self, workspace: Workspace) -> None:
+        """See `Edit`."""
+        compared = ", ".join(identifier(name) for name in workspace.columns.before.names if name != "headers")
+        is_copy = f"row_number() over (partition by {compared} order by {ROW}) > 1"
+        for _ in self._selection.days(workspace):
+            workspace.remove(f"from stored where {self._selection.condition} qualify {is_copy}")
+
+
+class Update(_SelectingEdit):
+    """Assigns expressions to columns. Rows that get another key or time are reconciled like loaded ones."""
+
+    action: Action = "set"
+
+    def __init__(self, selection: RowSelection, assignments: Mapping[str, str], *, replace: bool = False) -> None:
+        super().__init__(selection)
+        self._assignments, self._replace = assignments, replace
+
+    def compute(self, workspace: Workspace) -> None:
+        """See `Edit`."""
+        database = workspace.database
+        assigned = {workspace.columns.find(name).name: text for name, text in self._assignments.items()}
+        moves = "key" in assigned or "time" in assigned
+        reconciler = Reconciler(workspace, replace=self._replace)
+        for _ in self._selection.days(workspace):
+            values = {identifier(name): _value(workspace, name, text) for name, text in assigned.items()}
+            replaced = ", ".join(f"{value} as {column}" for column, value in values.items())
+            differs = " or ".join(f"new.{column} is distinct from stored.{column}" for column in values)
+            database.execute(
+                "create or replace table updated as select new.* "
+                f"from (select * replace ({replaced}), row_number() over (partition by stored.key, stored.time "
+                f"order by {ROW}) as {RANK} from stored where {self._selection.condition}) new "
+                f"join stored using ({ROW}) where {differs} order by {ROW}"
+            )
+            workspace.remove(f"from stored semi join updated using ({ROW}) order by {ROW}")
+            if not moves:
+                workspace.add(database.tables(f"select * exclude ({ROW}, {RANK}) from updated"))
+                continue
+            if "key" in assigned and database.first("select 1 from updated where coalesce(key, '') = ''"):
+                raise Refused("the new key is null or empty", hint="select the rows to rename with --key or --where")
+            reconciler.receive(database.tables(f"select * exclude ({ROW}) from updated"))
+        reconciler.finish()
+        if moved := reconciler.period:
+            self.period = range(min(self.period.start, moved.start), max(self.period.stop, moved.stop))
+
+
+def _value(workspace: Workspace, name: str, text: str) -> str:
+    """An expression in a type that can be compared with its column's."""
+    value, stored = expression(text), workspace.columns.before.field(name).type
+    if name == "time":
+        return f"{value}::timestamptz"
+    if stored == pa.string():
+        return f"{value}::varchar"
+    computed = workspace.database.type_of(value, "stored")
+    is_binary_number = pa.types.is_integer(stored) or pa.types.is_floating(stored)
+    return f"{value}::double" if is_binary_number and computed in ("decimal", "varchar") else value
+
+
+class Retype:
+    """Changes the types of columns in all files. A value that cannot be converted becomes null.
+
+    Only the rows that would not convert back count as removed and added.
+    """
+
+    action: Action = "retype"
+    period = SQL_TIME
+    changes_types = True
+
+    def __init__(self, types: Mapping[str, str]) -> None:
+        self._types = {name: _named_type(word) for name, word in types.items()}
+
+    def compute(self, workspace: Workspace) -> None:
+        """See `Edit`."""
+        for name, target in self._types.items():
+            if name.casefold() in ("key", "time", "headers"):
+                raise Refused(f"the type of `{name}` is fixed")
+            workspace.columns.retype(name, target)
+        for altered, converted in retyped_days(workspace):
+            workspace.remove(altered)
+            workspace.add(workspace.database.tables(f"select * exclude ({ROW}) replace ({converted}) from ({altered})"))
+
+
+def _named_type(word: str) -> pa.DataType:
+    named = field_type(word.lower())
+    is_storable = named and (named.kind != "decimal" or 0 <= named.scale <= named.precision <= PRECISION_MAX)
+    if named is None or not is_storable or named in (JSON, DECIMAL):
+        raise Refused(
+            f"cannot use the type {word[:40]!r}", hint="use float, int, bool, text, or one like decimal(12,3)"
+        )
+    return arrow_type_of(named)
+
+
+def retyped_days(workspace: Workspace) -> Iterator[tuple[str, str]]:
+    """For each day, a query for the rows that the new types alter, and the select list of the converted columns."""
+    columns, database = workspace.columns, workspace.database
+    conversions, tests = [], []
+    for name in sorted(columns.retyped):
+        column = identifier(name)
+        converted = f"try_cast({column} as {database.sql_type(columns.after.field(name).type)})"
+        former = database.sql_type(columns.before.field(name).type)
+        conversions.append(f"{converted} as {column}")
+        tests.append(f"try_cast({converted} as {former}) is distinct from {column}")
+    for _ in RowSelection().days(workspace) if tests else ():
+        for values in database.tables(f"select {', '.join(conversions)} from stored"):
+            columns.admit(values)  # notes whether integers still fit a double
+        yield f"from stored where {' or '.join(tests)}", ", ".join(conversions)

@@ -1,0 +1,182 @@
+"""Adds rows that are identified by their key and time, as loaded and renamed ones are.
+
+Values that the history has are skipped, missing fields are filled in, and different values are a conflict. Live
+records may share a key and time, so a value counts as present if any of them has it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from headworks.errors import Refused
+from headworks.history.changes.database import CHUNK_BYTES, identifier
+from headworks.history.changes.workspace import ROW, Workspace
+from headworks.history.files.day_files import by_key_and_time
+from headworks.history.files.external_sort import regrouped
+from headworks.history.files.file_names import DAY_MS, day_of
+from headworks.history.files.row_groups import ANY_KEY
+from headworks.model.device_values import example
+
+RANK_COLUMN = "headworks.rank"  # optional; numbers the records that already shared a key and time, which stay separate
+RANK = identifier(RANK_COLUMN)
+AHEAD_MS_MAX = DAY_MS
+PRUNING_KEYS_MAX = 50
+_FIRST = identifier("headworks.first")  # the first stored row with the same key and time
+SAME_INSTANT = "new.key is not distinct from stored.key and new.time = stored.time"
+
+
+class Reconciler:
+    """Call `receive` with all rows, and then `finish`. `period` covers them."""
+
+    def __init__(self, workspace: Workspace, *, replace: bool) -> None:
+        self._workspace, self._database, self._replace = workspace, workspace.database, replace
+        self._incoming = workspace.new_spool()
+        self._names = set[str]()  # of the received columns, folded
+        self.period = range(0)
+
+    def receive(self, tables: Iterable[pa.Table]) -> None:
+        """Spool rows."""
+        for rows in filter(len, tables):
+            self._extend_period(rows["time"].cast(pa.int64()))
+            self._workspace.columns.admit(rows.select([name for name in rows.column_names if name != RANK_COLUMN]))
+            self._names.update(map(str.casefold, rows.column_names))
+            self._incoming.add_by_day(rows)
+
+    def _extend_period(self, times_ms: pa.ChunkedArray) -> None:
+        if times_ms.null_count:
+            raise Refused("a row has no time")
+        oldest_ms, newest_ms = pc.min_max(times_ms).as_py().values()
+        if oldest_ms < 0 or newest_ms > time.time() * 1000 + AHEAD_MS_MAX:
+            when = "before 1970" if oldest_ms < 0 else f"{day_of(newest_ms)}, which is in the future"
+            raise Refused(f"a row is dated {when}", hint="check the times, or exclude it with --from or --until")
+        kept_from_ms = self._workspace.snapshot.kept_from_ms
+        if oldest_ms < kept_from_ms - DAY_MS:  # files expire with their newest row
+            hint = f"raise the archive's `retention`, or add `--from {day_of(kept_from_ms + DAY_MS)}`"
+            raise Refused(f"the rows of {day_of(oldest_ms)} would expire at once", hint=hint)
+        if self.period:
+            oldest_ms, newest_ms = min(oldest_ms, self.period[0]), max(newest_ms, self.period[-1])
+        self.period = range(oldest_ms, newest_ms + 1)
+
+    def finish(self) -> None:
+        """Compute the rows to remove and to add. Raises Refused for a conflict."""
+        workspace = self._workspace
+        stored_days = set(workspace.stored_days(self.period))
+        for day in workspace.each("comparing", self._incoming.counts):
+            if day in stored_days or not self._add_if_unique(day):
+                self._reconcile(day)
+
+    def _received(self, day: int, schema: pa.Schema) -> Iterator[pa.Table]:
+        return regrouped(
+            (self._workspace.columns.convert(rows, schema) for rows in self._incoming.read(day)), CHUNK_BYTES
+        )
+
+    def _add_if_unique(self, day: int) -> bool:
+        """The fast path for a new day, which needs no database."""
+        workspace, last = self._workspace, list[pa.Table]()
+        for rows in by_key_and_time(self._received(day, workspace.columns.after), workspace.scratch):
+            continued = pa.concat_tables([*last, rows])
+            keys, times = continued["key"].fill_null(""), continued["time"]
+            if pc.any(pc.and_(pc.equal(times[1:], times[:-1]), pc.equal(keys[1:], keys[:-1]))).as_py():
+                workspace.added.discard(day)
+                return False
+            workspace.added.add(day, rows)
+            last = [rows[-1:]]
+        workspace.sorted_days.add(day)
+        return True
+
+    def _reconcile(self, day: int) -> None:
+        workspace, database = self._workspace, self._database
+        schema = pa.schema(field for field in workspace.columns.after if field.name.casefold() in self._names)
+        fields = [name for name in schema.names[2:] if name != "headers"]
+        ranked = schema.append(pa.field(RANK_COLUMN, pa.int64()))
+        database.fill("received", ranked, self._received(day, ranked))
+        self._unite_received(schema.names[2:], fields)
+        workspace.read_day(day, workspace.columns.after, self.period, self._key_prefixes())
+        matches = "".join(
+            f", bool_or(new.{identifier(name)} = stored.{identifier(name)}) as {_match(name)}" for name in fields
+        )
+        values = "".join(f", first(new.{column}) as {column}" for column in map(identifier, schema.names[2:]))
+        database.execute(
+            f"create or replace table compared as select new.key, new.time{values}, {RANK}, min({ROW}) as {_FIRST}"
+            f"{matches} from received new left join stored on {SAME_INSTANT} group by new.key, new.time, {RANK}"
+        )
+        has_news = " or ".join(map(_is_news, fields)) or "false"
+        workspace.skipped += database.first(
+            f"select count(*) from compared new where {_FIRST} >= 0 and not ({has_news})"
+        )[0]
+        if database.first(f"select 1 from compared new where {_FIRST} >= 0 and ({has_news})"):
+            self._update_stored(fields)
+        columns = ", ".join(map(identifier, schema.names))
+        is_new = f"{_FIRST} is null or ({RANK} > 1 and ({has_news}))"
+        workspace.add(database.tables(f"select {columns} from compared new where {is_new} order by {RANK}"))
+
+    def _key_prefixes(self) -> tuple[str, ...]:
+        (keys,) = self._database.first(
+            f"select list(key) from (select distinct coalesce(key, '') as key from received limit {PRUNING_KEYS_MAX})"
+        )
+        return tuple(keys) if len(keys) < PRUNING_KEYS_MAX else ANY_KEY
+
+    def _unite_received(self, columns: list[str], fields: list[str]) -> None:
+        """Combine the rows of one key and time, which may each have some of the fields."""
+        database, groups = self._database, f"from received group by key, time, {RANK}"
+        if not database.first(f"select 1 {groups} having count(*) > 1"):
+            return
+        for name in fields:
+            low, high = f"min({identifier(name)})", f"max({identifier(name)})"
+            if found := database.first(
+                f"select key, epoch_ms(time), {low}::varchar, {high}::varchar {groups} having {low} <> {high}"
+            ):
+                hint = "check the key and the time zone; times are stored in milliseconds"
+                message = f"the new rows have both {found[2][:40]} and {found[3][:40]} as {_cell(name, *found[:2])}"
+                raise Refused(message, hint=hint)
+        values = "".join(f", min({column}) as {column}" for column in map(identifier, columns))
+        database.execute(f"create or replace table received as select key, time{values}, {RANK} {groups}")
+
+    def _update_stored(self, fields: list[str]) -> None:
+        """A new value goes to the first stored row, and any others with the same key and time lose theirs."""
+        pairs = f"from compared new join stored on {SAME_INSTANT}"
+        values, tests = [], []
+        for name in fields:
+            column = identifier(name)
+            if not self._replace:
+                self._refuse_conflict(name, pairs)
+            new_value = f"case when {ROW} = {_FIRST} then new.{column} end"
+            values.append(f"case when {_is_news(name)} then {new_value} else stored.{column} end as {column}")
+            tests.append(f"({_is_news(name)} and ({ROW} = {_FIRST} or stored.{column} is not null))")
+        changed = f"{pairs} where coalesce({RANK}, 1) = 1 and ({' or '.join(tests)}) order by {ROW}"
+        self._workspace.remove(f"select stored.* {changed}")
+        self._workspace.add(
+            self._database.tables(f"select stored.* exclude ({ROW}) replace ({', '.join(values)}) {changed}")
+        )
+
+    def _refuse_conflict(self, name: str, pairs: str) -> None:
+        column = identifier(name)
+        if found := self._database.first(
+            f"select new.key, epoch_ms(new.time), stored.{column}::varchar, new.{column}::varchar {pairs} "
+            f"where not {_match(name)} and stored.{column} is not null order by 2, 1"
+        ):
+            message = (
+                f"{_cell(name, *found[:2])} is {found[2][:40]} in the history, but {found[3][:40]} in the new rows"
+            )
+            raise Refused(
+                message, hint="check the time zone and the scale, or add --replace to overwrite stored values"
+            )
+
+
+def _match(name: str) -> str:
+    """A column of `compared`: true if a stored row has the value, false for a conflict, and otherwise null."""
+    return identifier(f"headworks.match.{name}")
+
+
+def _is_news(name: str) -> str:
+    return f"(new.{identifier(name)} is not null and {_match(name)} is not true)"
+
+
+def _cell(name: str, key: str | None, time_ms: int) -> str:
+    of_key = "" if key is None else f" of {example(key)}"
+    return f"`{name}`{of_key} at {datetime.fromtimestamp(time_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
