@@ -70,6 +70,7 @@ nav:
       - topics/replication.md
       - topics/query.md
       - topics/history.md
+      - topics/corrections.md
   - Pipelines:
       - pipelines/stages.md
       - pipelines/cookbook.md

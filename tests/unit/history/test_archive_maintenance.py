@@ -24,7 +24,7 @@ from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.errors import Corrupt, Unavailable
 from headworks.foundation.file_locks import locked
 from headworks.foundation.timeline import Sample, advance
-from headworks.history.files import day_files, external_sort, file_index, merging
+from headworks.history.files import day_files, due_files, external_sort, file_index, merging
 from headworks.history.files.due_files import expired_files, next_merge
 from headworks.history.files.file_index import FileIndex
 from headworks.history.files.file_names import DAY_MS, day_of
@@ -146,6 +146,27 @@ def test_a_day_is_merged_once_it_is_over_with_the_file_that_crosses_midnight(arc
     assert next_merge(files, index, ago(4) / 1000 - 1) == []
     assert next_merge(files, index, ago(4) / 1000) == files[:3]
     assert next_merge(files[3:], index, time.time()) == files[3:4]
+
+
+@pytest.mark.parametrize("fan_in", [2, 64])
+def test_the_hours_of_a_busy_day_are_sorted_and_later_joined(archive, monkeypatch, fan_in):
+    monkeypatch.setattr(due_files, "HOURLY_ROWS_MIN", 6)
+    monkeypatch.setattr(day_files, "REWRITE_ROWS", 0)
+    monkeypatch.setattr(day_files, "BLOCK_CELLS", 6)
+    monkeypatch.setattr(merging, "FAN_IN", fan_in)
+    with monkeypatch.context() as patch:
+        for half_hours in range(13):
+            now_ms = ago(3) + half_hours * 1_800_000
+            patch.setattr(time, "time", lambda now_ms=now_ms: now_ms / 1000)
+            archive.write(now_ms, now_ms, now_ms, ago(3))
+            os.utime(archive.storage.list_files()[-1].location, (0, now_ms / 1000))
+            archive.maintain()
+            assert [day for day, _ in archive.names()].count(day_of(ago(3))) == half_hours // 2
+    archive.fill(0)
+    archive.maintain()
+    assert [day for day, _ in archive.names()] == [day_of(ago(3)), ""]
+    rows = [(row["key"] or "", row["time"], row["n"]) for row in archive.rows()[:-1]]
+    assert rows == sorted(rows) and archive.numbers() == [*range(53)]
 
 
 def test_wrong_device_clocks_do_not_prevent_merging(archive):

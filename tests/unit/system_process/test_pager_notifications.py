@@ -64,7 +64,9 @@ def test_a_recovery_resolves_only_its_pagerduty_incident(sender, pager, group):
 
 def test_opsgenie_gets_info_alarms_and_closes_by_alias(sender, pager):
     key = "<b>" + "ü" * 900
-    opened, _ = deliver(sender, pager, [notice(key, severity="info", labels={"line": "2"}), notice(key, "AlertSolved")], "opsgenie")
+    opened, _ = deliver(
+        sender, pager, [notice(key, severity="info", labels={"line": "2"}), notice(key, "AlertSolved")], "opsgenie"
+    )
     assert opened["priority"] == "P5" and len(opened["message"]) <= 130 and "<b>" not in opened["description"]
     assert opened["details"]["line"] == "2"
     assert pager.posts[1].path == f"/v2/alerts/{opened['alias']}/close?identifierType=alias"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO
@@ -15,8 +15,11 @@ from headworks.foundation import files
 from headworks.history.files.external_sort import sorted_tables
 from headworks.history.files.file_names import DAY_MAX, DAY_MS
 from headworks.history.files.origin import ORIGIN
-from headworks.history.files.parquet_columns import TIME
+from headworks.history.files.row_groups import opened
+from headworks.history.files.storage import Storage, StoredFile
 
+ORDER = ("key", "time")
+BLOCK_CELLS = 32_768
 GROUP_ROWS, GROUP_BYTES = 65_536, 4 << 20  # a reader of one key decodes at least one row group
 FILE_GROUPS_MAX = 256  # and parses one footer
 REWRITE_RATIO, REWRITE_ROWS = 4, 100_000  # existing rows that are rewritten for each new row of a day, and in any case
@@ -30,9 +33,14 @@ def day_numbers(table: pa.Table) -> pa.ChunkedArray:
 
 def by_key_and_time(tables: Iterable[pa.Table], scratch: Path | None) -> Iterator[pa.Table]:
     """Sort tables of one schema, in bounded memory."""
-    sortable = (table.set_column(1, "time", table["time"].cast(pa.int64())) for table in tables)
-    for table in sorted_tables(sortable, ("key", "time"), scratch):
-        yield table.set_column(1, "time", table["time"].cast(TIME))
+    return sorted_tables(tables, ORDER, scratch)
+
+
+def sorted_blocks(storage: Storage, file: StoredFile, columns: Sequence[str] | None = None) -> Iterator[pa.Table]:
+    """A merged file in small parts, as a run for `merged_runs`."""
+    with opened(storage, file) as reader:
+        block_rows = max(1, BLOCK_CELLS // len(columns or reader.schema_arrow))
+        yield from map(pa.table, reader.iter_batches(block_rows, columns=columns, use_threads=False))
 
 
 def rewrite_budget(new_rows: int) -> int:

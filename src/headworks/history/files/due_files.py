@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE
 from headworks.foundation.timeline import AHEAD_S_MAX, Moment
@@ -12,6 +13,7 @@ from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.parquet_columns import united_schema
 from headworks.history.files.storage import StoredFile
 
+HOURLY_ROWS_MIN = 500_000
 MERGED_FILES_MAX = 10_000  # original files in one merge
 
 
@@ -36,7 +38,7 @@ def expired_files(summaries: dict[StoredFile, Summary], now: Moment, keep_s: flo
 
 
 def next_merge(candidates: Sequence[StoredFile], index: FileIndex, now: float) -> list[StoredFile]:
-    """The oldest original files of one writer: those of a finished day, and the one that crosses its end."""
+    """A writer's oldest original files: those of finished hours, or of a day and the one that crosses its end."""
 
     def last_day(file: StoredFile) -> int:
         summary = index.summary(file)
@@ -46,12 +48,21 @@ def next_merge(candidates: Sequence[StoredFile], index: FileIndex, now: float) -
     for writer in sorted({file.name.writer for file in originals}):
         own = [file for file in originals if file.name.writer == writer][:MERGED_FILES_MAX]
         if (day := last_day(own[0])) == now * 1000 // DAY_MS:
+            if finished := _finished_hours(own, index, now):
+                return list(_mergeable(finished, index))
             continue
         end = next((number for number, file in enumerate(own) if last_day(file) > day), len(own))
         if end < len(own) and index.summary(own[end]).oldest_ms // DAY_MS <= day:
             end += 1
         return list(_mergeable(own[:end], index))
     return []
+
+
+def _finished_hours(originals: Sequence[StoredFile], index: FileIndex, now: float) -> list[StoredFile]:
+    """The files from before the current hour, if reading all their keys would slow a chart."""
+    hour_ns = now // 3600 * 3600 * 10**9
+    finished = list(takewhile(lambda file: file.modified_ns < hour_ns, originals))
+    return finished if sum(index.summary(file).rows for file in finished) >= HOURLY_ROWS_MIN else []
 
 
 def _mergeable(originals: Sequence[StoredFile], index: FileIndex) -> Iterator[StoredFile]:

@@ -16,11 +16,10 @@ import pyarrow.compute as pc
 RUN_BYTES = 16 << 20  # sorted at once
 FAN_IN = 64  # runs that are merged at once
 BLOCKS_PER_RUN = 128  # a merge holds up to one unfinished block of each run
-_RUN = "headworks.sort.run"  # the column that breaks ties between runs
 
 
 def sorted_tables(tables: Iterable[pa.Table], by: Sequence[str], scratch: Path | None) -> Iterator[pa.Table]:
-    """Sort tables of one schema by integer or string columns. A null string counts as empty."""
+    """Sort tables of one schema by integer, timestamp or string columns. A null string counts as empty."""
     levels: list[list[BinaryIO]] = [[]]  # runs of a higher level are longer and earlier
     parts = regrouped(tables, RUN_BYTES)
     first = list(islice(parts, 2))
@@ -33,9 +32,9 @@ def sorted_tables(tables: Iterable[pa.Table], by: Sequence[str], scratch: Path |
             if len(runs) == FAN_IN:
                 if runs is levels[-1]:
                     levels.append([])
-                levels[level + 1].append(_spill(_merge(runs, by), scratch))
+                levels[level + 1].append(_spill(merged_runs(map(_blocks, runs), by), scratch))
                 runs.clear()
-    yield from _merge([run for runs in reversed(levels) for run in runs], by)
+    yield from merged_runs([_blocks(run) for runs in reversed(levels) for run in runs], by)
 
 
 def regrouped(tables: Iterable[pa.Table], size_bytes: int) -> Iterator[pa.Table]:
@@ -52,11 +51,26 @@ def regrouped(tables: Iterable[pa.Table], size_bytes: int) -> Iterator[pa.Table]
 
 
 def _sort(table: pa.Table, by: Sequence[str]) -> pa.Table:
+    """Sorting by the last column is the slowest pass, and needless if each key's readings have arrived in order."""
+    *leading, last = (_ranks(table[name].combine_chunks()) for name in by)
+    if leading:
+        order = _order(leading)
+        ordered = last.take(order)
+        is_misplaced = pc.less(ordered[1:], ordered[:-1])
+        for column in leading:
+            ordered = column.take(order)
+            is_misplaced = pc.and_(is_misplaced, pc.equal(ordered[1:], ordered[:-1]))
+        if not is_misplaced.true_count:
+            return table.take(order)
+    return table.take(_order([*leading, last]))
+
+
+def _order(columns: Sequence[pa.Array]) -> pa.Array:
     """One stable pass for each column, because Arrow sorts a single column of small integers by counting."""
-    order = pc.array_sort_indices(_ranks(table[by[-1]].combine_chunks()))
-    for name in reversed(by[:-1]):
-        order = order.take(pc.array_sort_indices(_ranks(table[name].combine_chunks()).take(order)))
-    return table.take(order)
+    order = pc.array_sort_indices(columns[-1])
+    for column in reversed(columns[:-1]):
+        order = order.take(pc.array_sort_indices(column.take(order)))
+    return order
 
 
 def _ranks(column: pa.Array) -> pa.Array:
@@ -80,21 +94,22 @@ def _spill(tables: Iterable[pa.Table], scratch: Path | None) -> BinaryIO:
     return file
 
 
-def _blocks(file: BinaryIO, run: int) -> Iterator[pa.Table]:
+def _blocks(file: BinaryIO) -> Iterator[pa.Table]:
     with file:
-        for batch in pa.ipc.open_stream(file, options=pa.ipc.IpcReadOptions(use_threads=False)):
-            yield pa.table(batch).append_column(_RUN, pa.repeat(pa.scalar(run, pa.int16()), len(batch)))
+        yield from map(pa.table, pa.ipc.open_stream(file, options=pa.ipc.IpcReadOptions(use_threads=False)))
 
 
-def _merge(runs: Sequence[BinaryIO], by: Sequence[str]) -> Iterator[pa.Table]:
-    """Always read from the run that is furthest behind. No unread row precedes the last row read from that run."""
-    order = [*by, _RUN]
-    readers = [_blocks(file, run) for run, file in enumerate(runs)]
+def merged_runs(runs: Iterable[Iterable[pa.Table]], by: Sequence[str]) -> Iterator[pa.Table]:
+    """Merge up to `FAN_IN` sorted runs. Of equal rows, those of an earlier run come first.
+
+    It always reads from the run that is furthest behind. No unread row precedes the last row read from that run.
+    """
+    readers = [filter(len, run) for run in runs]
     if len(readers) == 1:
-        yield from (table.drop_columns(_RUN) for table in regrouped(readers[0], RUN_BYTES))
+        yield from regrouped(readers[0], RUN_BYTES)
         return
-    held = [next(reader) for reader in readers]
-    reached = {run: _sort_key(block, order, -1) for run, block in enumerate(held)}
+    held = [list(islice(reader, 1)) for reader in readers]
+    reached = {run: _sort_key(blocks[0], by, run, -1) for run, blocks in enumerate(held) if blocks}
     while reached:
         read_bytes = 0
         while reached and read_bytes < RUN_BYTES:
@@ -102,18 +117,24 @@ def _merge(runs: Sequence[BinaryIO], by: Sequence[str]) -> Iterator[pa.Table]:
             if (block := next(readers[run], None)) is None:
                 del reached[run]
             else:
-                held.append(block)
-                reached[run] = _sort_key(block, order, -1)
+                held[run].append(block)
+                reached[run] = _sort_key(block, by, run, -1)
                 read_bytes += block.nbytes
-        table = _sort(pa.concat_tables(held), order)
-        end = len(table)
-        if reached:
-            end = bisect_right(range(end), min(reached.values()), key=partial(_sort_key, table, order))
-        held = [table.slice(end)]
-        if end:
-            yield table.slice(0, end).drop_columns(_RUN)
+        ready = []
+        for run, blocks in enumerate(held):
+            if not blocks:
+                continue
+            rows = pa.concat_tables(blocks)
+            end = len(rows)
+            if reached:
+                end = bisect_right(range(end), min(reached.values()), key=partial(_sort_key, rows, by, run))
+            ready.append(rows.slice(0, end))
+            held[run] = [rows.slice(end)] if end < len(rows) else []
+        if any(map(len, ready)):
+            yield _sort(pa.concat_tables(ready), by)
 
 
-def _sort_key(table: pa.Table, order: Sequence[str], row: int) -> tuple[Any, ...]:
-    values = (table[name][row].as_py() for name in order)
-    return tuple("" if value is None else value for value in values)
+def _sort_key(table: pa.Table, by: Sequence[str], run: int, row: int) -> tuple[Any, ...]:
+    scalars = (table[name][row] for name in by)
+    values = (scalar.value if isinstance(scalar, pa.TimestampScalar) else scalar.as_py() for scalar in scalars)
+    return (*("" if value is None else value for value in values), run)

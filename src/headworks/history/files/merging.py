@@ -4,6 +4,8 @@ Every row goes to the day of its own timestamp, so late records need no special 
 are rewritten only if that costs little compared with its new rows; otherwise the day gets another file. No value is
 ever converted: files are not merged with each other if they differ in the type of a column, or in their origin.
 
+A busy day gets a file for each finished hour. These are joined when the day is over, without being sorted again.
+
 The stage runs this module as a process, which only prepares files, and commits them (`rewrite.py`).
 """
 
@@ -12,9 +14,10 @@ from __future__ import annotations
 import os
 import sys
 import threading
+import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import groupby
+from itertools import chain, groupby
 from operator import itemgetter
 from pathlib import Path
 
@@ -25,13 +28,20 @@ import pyarrow.parquet as pq
 
 from headworks.errors import Corrupt, Error, Unavailable
 from headworks.foundation.disk_space import disk_space
-from headworks.history.files.day_files import day_numbers, rewrite_budget, write_day
+from headworks.history.files.day_files import (
+    ORDER,
+    by_key_and_time,
+    day_numbers,
+    rewrite_budget,
+    sorted_blocks,
+    write_day,
+)
 from headworks.history.files.expiry_mark import expired_before_ms
-from headworks.history.files.external_sort import sorted_tables
+from headworks.history.files.external_sort import FAN_IN, merged_runs, sorted_tables
 from headworks.history.files.file_index import FileIndex
-from headworks.history.files.file_names import DAY_MS, day_of
+from headworks.history.files.file_names import DAY_MS, day_of, day_period
 from headworks.history.files.lineage import lineage_path, read_lineage
-from headworks.history.files.parquet_columns import TIME, united_schema, with_columns
+from headworks.history.files.parquet_columns import united_schema, with_columns
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.row_groups import row_groups
 from headworks.history.files.storage import DirectoryStorage, StoredFile
@@ -64,9 +74,14 @@ class Merge:
             raise Unavailable("the disk has too little free space")
         self._continue_lineage(rewritten)
         schema = united_schema(map(self._index.schema, inputs))
-        tables = (_sortable(with_columns(table, schema)) for table in self._tables(inputs))
-        days = groupby(_by_day(sorted_tables(tables, (_DAY, "key", "time"), self._staged)), itemgetter(0))
-        written = sum(self._write_day(day, map(itemgetter(1), parts)) for day, parts in days)
+        tables = (with_columns(table, schema) for table in self._tables(self._originals))
+        dated = (table.append_column(_DAY, day_numbers(table)) for table in tables)
+        written = 0
+        for day, parts in groupby(_by_day(sorted_tables(dated, (_DAY, *ORDER), self._staged)), itemgetter(0)):
+            runs = [self._run(file, schema) for file in rewritten if file.name.day == day_of(day * DAY_MS)]
+            runs.append(map(itemgetter(1), parts))
+            merged = merged_runs(runs, ORDER) if len(runs) <= FAN_IN else by_key_and_time(chain(*runs), self._staged)
+            written += self._write_day(day, merged)
         if written != (expected := sum(self._index.summary(file).rows for file in inputs)):
             raise Corrupt(f"the merged files have {written:,} rows instead of {expected:,}")
         self._lineage.save(lineage_path(self._staged, self._prefix), self._expired_before_ms)
@@ -75,23 +90,33 @@ class Merge:
     def _tables(self, inputs: Sequence[StoredFile], columns: list[str] | None = None) -> Iterator[pa.Table]:
         return (table for file in inputs for _, table in row_groups(self._storage, file, columns))
 
+    def _run(self, file: StoredFile, schema: pa.Schema) -> Iterator[pa.Table]:
+        return (with_columns(block, schema) for block in sorted_blocks(self._storage, file))
+
     def _rewritten(self) -> list[StoredFile]:
         """The latest files of each day with new rows. Skipping none keeps rows of equal key and time in order."""
         new_rows = Counter[str]()
         for table in self._tables(self._originals, ["time"]):
             for entry in day_numbers(table).value_counts().to_pylist():
                 new_rows[day_of(entry["values"] * DAY_MS)] += entry["counts"]
-        budgets = {day: rewrite_budget(rows) for day, rows in new_rows.items()}
+        today = day_of(round(time.time() * 1000))
+        budgets = {day: rewrite_budget(0 if day == today else rows) for day, rows in new_rows.items()}
         chosen, schema = list[StoredFile](), united_schema(map(self._index.schema, self._originals))
         for file in reversed(self._merged):
             if (day := file.name.day) in budgets and self._index.summary(file).origin == self._origin:
-                budgets[day] -= self._index.summary(file).rows
+                if day >= today or not self._is_hourly(file):
+                    budgets[day] -= self._index.summary(file).rows
                 if budgets[day] < 0 or (wider := united_schema([schema, self._index.schema(file)])) is None:
                     del budgets[day]
                 else:
                     chosen.insert(0, file)
                     schema = wider
         return chosen
+
+    def _is_hourly(self, file: StoredFile) -> bool:
+        """Whether a merged file was written before its day was over."""
+        last_ms = day_period(file.name.day)[-1]
+        return self._lineage.merged.get(file.name.text, last_ms) < last_ms
 
     def _continue_lineage(self, rewritten: Sequence[StoredFile]) -> None:
         self._lineage.note_missing({file.name.text for file in self._merged})
@@ -116,13 +141,9 @@ class Merge:
         return sum(pq.read_metadata(path).num_rows for path in paths)
 
 
-def _sortable(table: pa.Table) -> pa.Table:
-    return table.set_column(1, "time", table["time"].cast(pa.int64())).append_column(_DAY, day_numbers(table))
-
-
 def _by_day(tables: Iterable[pa.Table]) -> Iterator[tuple[int, pa.Table]]:
     for table in tables:
-        rows = table.drop_columns(_DAY).set_column(1, "time", table["time"].cast(TIME))
+        rows = table.drop_columns(_DAY)
         runs, start = pc.run_end_encode(table[_DAY].combine_chunks()), 0
         for day, end in zip(runs.values.to_pylist(), runs.run_ends.to_pylist(), strict=True):
             yield day, rows[start:end]
