@@ -83,7 +83,7 @@ alerts:                         # lasting problems raise alerts
   remind: 2h                    # repeats until the alert is resolved or acknowledged
   rules:                        # alerts on data, for each key
     hot: {topic: levels, when: celsius > 90, for: 1m, until: celsius < 85, severity: critical, message: "{key} is at {celsius} °C"}
-    silent: {topic: levels, key: "tank-*", by: sensor, silent_for: 10m, forget_after: 30d, node: null}   # `node`: in apps
+    silent: {topic: levels, key: "tank-*", labels: "!spare", by: sensor, silent_for: 10m, forget_after: 30d, node: null}   # `node`: in apps
 
 zone: UTC                       # default time zone for units
 

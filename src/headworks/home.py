@@ -78,6 +78,7 @@ class Layout:
     EVENTS = "runtime/system/data"  # the event journal
     REQUESTS = "runtime/system/requests"  # the request journal
     CHANGES = "runtime/system/changes"  # the journal of the changes that people have made
+    EPISODES = "runtime/system/episodes"  # the journal of the history of alerts, with its notes
     PENDING_CHANGES = "runtime/system/pending-changes"  # changes that are not in that journal yet; not backed up
     NEXT_CONFIG_ORIGIN = "runtime/system/next-config.origin"  # the author and Git commit of `next-config`
     HEALTH_HISTORY = "runtime/system/health"  # the health history of the last day

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 # These do not change the platform.
 READ_ONLY = frozenset({
     "access connect", "access disconnect", "access ls", "alert history", "alert ls", "alert mail", "alert silences",
+    "alert show",
     "alert test", "alert webhook", "app ls", "bundle", "completion", "config", "console tokens", "debug state", "disk",
     "doctor", "events", "explain", "graph", "health", "help", "import", "init", "logs", "ls", "machine check",
     "machine repair", "metrics", "next", "node ls", "node show", "node status", "plan", "plugin ls", "ps", "query",
@@ -33,7 +34,8 @@ READ_ONLY = frozenset({
 })  # fmt: skip
 # The endpoints that these call record their changes. For any other change, they call `record_change`.
 RECORDED_BY_API = frozenset({
-    "access add", "access link", "access resume", "access rm", "alert ack", "alert retire", "alert silence",
+    "access add", "access link", "access resume", "access rm", "alert ack", "alert note",
+    "alert retire", "alert silence",
     "alert unsilence", "app rm", "app start", "app stop", "apply", "archive", "backfill", "cancel", "console rm",
     "console stop", "console token", "console", "deploy", "hold", "keep archive", "keep release", "keep run",
     "node accept", "node address", "node drain", "node invite", "node join", "node label", "node rm", "node topics",

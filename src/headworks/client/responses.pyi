@@ -33,6 +33,9 @@ class Acme(TypedDict):
 class Alarm(TypedDict):
     key: str
     text: str
+    occurrence: Occurrence | None
+    record_key: str | None
+    label_candidates: dict[str, str]
 
 class AlarmReading(TypedDict):
     topic: str
@@ -42,6 +45,7 @@ class AlarmReading(TypedDict):
     threshold: float | None
     value: float | bool | str | None
     at: float | None
+    device_state: str
 
 class Alarms(TypedDict):
     listed: list[Alarm]
@@ -70,6 +74,23 @@ class AlertEpisode(TypedDict):
     taken_by: str
     note: str
     silenced: bool
+    id: str
+    headline: str
+    raised_at: float | None
+    outcome: str
+    taken_at: float | None
+    awaits_ack: bool
+    topic: str
+    by: str
+    record_key: str | None
+    field: str
+    reading: str
+    limit: float | None
+    peak: float | None
+    peak_at: float | None
+    labels: dict[str, str]
+    notes: list[EpisodeNote]
+    notified: list[Notified]
 
 class AlertFrequency(TypedDict):
     about: str
@@ -111,11 +132,23 @@ class AlertShape(TypedDict):
     silence: SilenceShape | None
     reading: AlarmReading | None
     labels: dict[str, str]
+    episode: str
+    headline: str
+    occurrences: int
+    resolved_at: float | None
+
+class AlertTable(TypedDict):
+    columns: list[str]
+    rows: list[list[str | float | bool | None]]
+    more: bool
+    unreachable: list[Unreachable]
+    schema: str
 
 class Alerts(TypedDict):
     alerts: list[AlertShape]
     counts: NotRequired[AlertCounts]
     unreachable: NotRequired[list[Unreachable]]
+    ended: list[AlertShape]
     schema: str
 
 class AppShape(TypedDict):
@@ -217,6 +250,7 @@ class Condition(TypedDict):
     labels: dict[str, str]
     devices: DeviceGroup | None
     group: str
+    occurrence: Occurrence | None
 
 class Config(TypedDict):
     digest: str
@@ -319,6 +353,11 @@ class EntryShape(TypedDict):
     key: str
     revision: int
     size_bytes: int
+
+class EpisodeNote(TypedDict):
+    at: float
+    by: str
+    text: str
 
 class EventShape(TypedDict):
     seq: int
@@ -613,11 +652,26 @@ class NotificationTest(TypedDict):
     destinations: list[DeliveryResult]
     schema: str
 
+class Notified(TypedDict):
+    at: float
+    destination: str
+    kind: str
+
+class Occurrence(TypedDict):
+    serial: int
+    at: float
+    rearms: bool
+
 class OffsiteSummary(TypedDict):
     backup_at: float | None
     drill_at: float | None
     has_drills: bool
     node: str
+
+class OneEpisode(TypedDict):
+    episode: AlertEpisode
+    unreachable: list[Unreachable]
+    schema: str
 
 class Opened(TypedDict):
     id: str

@@ -34,7 +34,7 @@ _FILTERS: dict[str, Callable[[Entry], bool]] = {
 
 
 class AlertQuery(msgspec.Struct, frozen=True):
-    """`filter` is a substring of the ID, text or key, and `keys` selects the alarms of these devices."""
+    """`filter` is a substring of the ID, text, key or a label, and `keys` selects the alarms of these devices."""
 
     filter: str = ""
     show: Literal["all", "critical", "unacknowledged", "silenced"] = "all"
@@ -47,7 +47,9 @@ class AlertQuery(msgspec.Struct, frozen=True):
         key = entry.get("key", "")
         if self.keys and self.keys.isdisjoint((key, (entry.get("reading") or {}).get("key"))):
             return False
-        return _FILTERS[self.show](entry) and self.filter.lower() in f"{entry['about']} {entry['text']} {key}".lower()
+        labels = (f"{name}={value}" for name, value in entry.get("labels", {}).items())
+        text = " ".join((entry["about"], entry["text"], key, entry.get("headline", ""), *labels))
+        return _FILTERS[self.show](entry) and self.filter.lower() in text.lower()
 
 
 class AlertList:
@@ -56,6 +58,7 @@ class AlertList:
     def __init__(self, responses: SharedAnswers, secrets: SecretFilter, on_load: Callable[[], None]) -> None:
         self._responses, self._secrets, self._on_load = responses, secrets, on_load
         self._entries: list[Entry] = []
+        self._ended: list[Entry] = []  # without an acknowledgement
         self._report: dict[str, Any] = {}
         self._loaded_at = -inf
         self.counts: dict[str, int] | None = None
@@ -68,6 +71,7 @@ class AlertList:
         await self._secrets.refresh()
         listing, report = await asyncio.gather(self._get("/v1/alerts?all=1"), self._get(f"/v1/problems?node={EVERY}"))
         self._entries = merge_entries(listing["alerts"], report)
+        self._ended = listing.get("ended", [])
         self._report = {name: value for name, value in report.items() if name not in ("problems", "platform")}
         self._report["waiting"] = sum(problem["waiting_count"] for problem in report["problems"])
         self._loaded_at = time.monotonic()
@@ -81,7 +85,10 @@ class AlertList:
         await self.load(3 * POLL_S if query.keys else 0.0)  # devices and dashboards rely on the badge's polling
         matching = list(filter(query.matches, self._entries))
         offset = min(query.offset, max(0, len(matching) - 1) // query.limit * query.limit)
+        ended = [] if query.keys else list(filter(query.matches, self._ended))
         return {
+            "ended": ended[: query.limit],
+            "ended_total": len(ended),
             "alerts": matching[offset : offset + query.limit],
             "offset": offset,
             "total": len(matching),

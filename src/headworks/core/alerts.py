@@ -4,6 +4,9 @@ A problem must persist for `alerts: {after: …}`, so neither a planned restart 
 raises an alert. A unit that will not be retried alerts at once (`failed_after`), since waiting changes nothing. An
 alert resolves after a healthy period of `after`, so a flapping unit raises only one.
 
+A further violation of a rule continues its open alert. In `version: 2` it also withdraws the acknowledgement at once,
+and is sent when `after` has passed since the last message.
+
 A silenced alert, and one that belongs to the group of a flood, is *quiet*: it is listed and can be acknowledged, but
 has no reminders, and its events have kinds of their own, so that they trigger no notification task.
 
@@ -32,6 +35,7 @@ from headworks.model.state import Now
 from headworks.names import split_node
 
 ALERTS_MAX = 1000  # open alerts; further problems appear only in `hw status`
+RETOLD_S = 15.0  # in which the message about a violation that has ended is queued, also after a restart
 GROUPED_MAX = 5000  # counted separately, so that a flood cannot displace other alerts
 
 
@@ -63,8 +67,9 @@ def judge(
     problems = {problem.about: problem for problem in findings.problems}
     raised = _due_alerts(alerts, problems.values(), memory, settings, now)
     solved = dict[str, str]()
+    untold = {id for id, alert in alerts.items() if _retell_in_s(alert, settings, now) < inf}
     for subject, reason in findings.well.items():
-        if now.steady - memory.well.setdefault(subject, now.steady) >= settings.after_s:
+        if now.steady - memory.well.setdefault(subject, now.steady) >= settings.after_s and subject not in untold:
             memory.wrong.pop(subject, None)
             del memory.well[subject]
             if subject in alerts:
@@ -75,22 +80,48 @@ def judge(
     silenced |= {group for group, members in groups.items() if silenced.issuperset(members)}
     attended = attended_groups(current)
     repeated, changed = list[Problem](), list[AlertChange]()
+    recurred, retold = list[Problem](), list[str]()
     for id, alert in alerts.items():
-        if id in findings.well:
+        if id in findings.well and id not in untold:
             continue
         problem = problems.get(id, alert.problem)
+        if not (has_recurred := _serial(problem) > _serial(alert.problem)):
+            problem = replace(problem, occurrence=alert.problem.occurrence)
         if not alert.problem.group:
             problem = replace(problem, group="")
         if (change := _change(alert, problem, silenced, findings.expired, now)) is not None:
             changed.append(change)
+        elif _retell_in_s(alert, settings, now) <= 0:
+            retold.append(id)
+        elif has_recurred:
+            recurred.append(problem)
         elif id in problems and id not in attended and _needs_reminder(alert, problem, settings, now):
             repeated.append(problem)
     new = tuple(
         replace(alert, is_silenced=id in silenced, is_quiet=id in silenced or bool(alert.problem.group))
         for id, alert in raised.items()
     )
-    seen = AlertsSeen(new, tuple(repeated), solved, changed=tuple(changed))
+    seen = AlertsSeen(
+        new, tuple(repeated), solved, changed=tuple(changed), recurred=tuple(recurred), retold=tuple(retold)
+    )
     return None if seen == AlertsSeen() else seen
+
+
+def _serial(problem: Problem) -> int:
+    return problem.occurrence.serial if problem.occurrence else 0
+
+
+def _retell_in_s(alert: Alert, settings: AlertSettings, now: Now) -> float:
+    """Seconds until a further violation is sent. After a clock step back it is due at once."""
+    if not alert.is_untold or alert.is_silenced:
+        return inf
+    return 0.0 if now.wall < alert.told_at else alert.told_at + settings.after_s - now.wall
+
+
+def held_back(alerts: Mapping[str, Alert], ended: Iterable[str], now: float) -> set[str]:
+    """An alert whose problem has ended sends no further messages, except the one that a violation was waiting for."""
+    retold = {id for id, alert in alerts.items() if alert.is_recurrence and 0 <= now - alert.told_at < RETOLD_S}
+    return set(ended) - retold
 
 
 def _due_alerts(
@@ -168,6 +199,7 @@ def next_check_s(alerts: Mapping[str, Alert], memory: Memory, settings: AlertSet
     pending = ((subject, at) for subject, at in memory.wrong.items() if subject not in alerts)
     due += [at + _wait_s(subject, memory, settings) - now.steady for subject, at in pending]
     due += [_remind_in_s(alert, settings, now) for alert in alerts.values() if not alert.taken_by]
+    due += [_retell_in_s(alert, settings, now) for alert in alerts.values() if alert.is_untold]
     return min((wait_s for wait_s in due if 0 < wait_s < inf), default=None)
 
 
@@ -202,10 +234,22 @@ def record_changes(draft: Draft, event: AlertsSeen, now: Now) -> None:
             stored = stored.repeated(problem, event.at or now.wall)
             _put_alert(draft, problem.about, stored)
             _record_reminder(draft, stored, now)
+    _record_recurrences(draft, event, now)
     for subject, reason in event.solved.items():
         if (stored := draft.alerts.get(subject)) is not None:
             _put_alert(draft, subject, None)
             _record(draft, "AlertSolved", stored, now, resolved_text(stored, reason, now.wall))
+
+
+def _record_recurrences(draft: Draft, event: AlertsSeen, now: Now) -> None:
+    for problem in event.recurred:
+        if (stored := draft.alerts.get(problem.about)) is not None:
+            _put_alert(draft, problem.about, stored.recurred(problem, event.at or now.wall))
+    for id in filter(draft.alerts.__contains__, event.retold):
+        alert = draft.alerts[id].retold(event.at or now.wall)
+        _put_alert(draft, id, alert)
+        if not alert.is_quiet:
+            _record_reminder(draft, alert, now)
 
 
 def acknowledge(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
@@ -217,6 +261,7 @@ def acknowledge(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
     if event.released:
         resumed_at = max(alert.resumed_at, min(event.at, now.wall))  # a copy is sent again like its original
         updated = replace(alert, taken_by="", taken_at=0.0, note="", told_at=now.wall, resumed_at=resumed_at)
+        updated = replace(updated, is_recurrence=False)
         text = f"acknowledgement withdrawn by {event.by}"
     else:
         updated = replace(alert, taken_by=event.by, taken_at=event.at or now.wall, note=event.note)
@@ -254,6 +299,8 @@ def raised_text(problem: Problem) -> str:
 
 def reminder_text(alert: Alert, now: float) -> str:
     """The text of the event `AlertRepeated`."""
+    if alert.is_recurrence:
+        return f"violated again: {raised_text(alert.problem)}"
     return f"unresolved for {span(max(0.0, now - alert.since_at))}: {raised_text(alert.problem)}"
 
 

@@ -96,7 +96,7 @@ def enqueue(
         outbox.announced[id] = alert
         if known is None or (known.problem.group and not alert.problem.group):
             notices.append(Notice("AlertRaised", alert, raised_text(alert.problem), now))
-        elif alert.told_at != known.told_at and id not in queued:
+        elif alert.told_at != known.told_at and (id not in queued or alert.is_recurrence):
             notices.append(Notice("AlertRepeated", alert, reminder_text(alert, now), now))
     if notices:
         _append(outbox, notices)
@@ -105,14 +105,23 @@ def enqueue(
 
 def _append(outbox: Outbox, notices: Sequence[Notice]) -> None:
     """While a destination is unreachable, keep only the first and latest episode of a flapping alert."""
-    episodes: dict[str, list[Notice]] = {notice.id: [] for notice in notices if notice.kind == "AlertRaised"}
+    kinds = {notice.id: notice.kind for notice in notices if notice.kind != "AlertSolved"}
+    episodes: dict[str, list[Notice]] = {id: [] for id in kinds}
     for notice in outbox.queue:
         if notice.id in episodes:
             episodes[notice.id].append(notice)
-    _remove(outbox, [notice for queued in episodes.values() if len(queued) >= 4 for notice in queued[-2:]])
+    _remove(outbox, [notice for id, queued in episodes.items() for notice in _superseded(queued, kinds[id])])
     outbox.queue += notices
     if (excess := len(outbox.queue) - QUEUE_MAX) > 0:  # the members of a flood go first
         _remove(outbox, sorted(outbox.queue, key=lambda notice: not notice.alert.problem.group)[:excess])
+
+
+def _superseded(queued: list[Notice], kind: str) -> list[Notice]:
+    """The queued notices of an alert that a new one of this kind replaces."""
+    if kind == "AlertRepeated":
+        return [notice for notice in queued[-1:] if notice.kind == kind]
+    latest = max((number for number, notice in enumerate(queued) if notice.kind == "AlertRaised"), default=0)
+    return queued[latest:] if len(queued) >= 4 and latest >= 2 else []
 
 
 def _remove(outbox: Outbox, notices: Sequence[Notice]) -> None:
@@ -188,6 +197,8 @@ def _is_delivered(
         return _has_reopened(notice, outbox, peers)
     if receipt.at < notice.alert.resumed_at:
         return False
+    if notice.is_recurrence and (occurrence := notice.alert.problem.occurrence):
+        return receipt.occurrence >= occurrence.serial
     if notice.kind == "AlertRepeated":
         is_recent = 0 <= notice.at - receipt.at + SKEW_S < remind_s / 2 + SKEW_S
         is_acknowledged = any(notice.id in peer.acknowledged for peer in peers)
@@ -225,7 +236,8 @@ def record_delivery(outbox: Outbox, batch: Sequence[Notice], now: float) -> None
         if notice.alert.problem.shared:
             previous = outbox.receipts.get(notice.id)
             sequence = max(int(now * 1000), previous.sequence + 1 if previous else 0)  # a hybrid logical clock
-            outbox.receipts[notice.id] = Receipt(sequence, now, notice.kind != "AlertSolved")
+            serial = occurrence.serial if (occurrence := notice.alert.problem.occurrence) else 0
+            outbox.receipts[notice.id] = Receipt(sequence, now, notice.kind != "AlertSolved", serial)
     _prune_receipts(outbox)
 
 

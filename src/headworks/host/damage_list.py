@@ -66,6 +66,7 @@ def _journals(home: Path) -> Iterator[str]:
     yield from (f"{directory}/{name}" for directory in processes for name in Layout.JOURNALS)
     yield f"{home}/{Layout.HEALTH_HISTORY}"
     yield f"{home}/{Layout.CHANGES}"
+    yield f"{home}/{Layout.EPISODES}"
     yield f"{home}/{Layout.STORE_CHANGES}"
     yield from (table for app in _child_paths(f"{home}/{Layout.SHARED_DATA}") for table in _child_paths(app))
     units = (unit for app in _child_paths(f"{home}/{Layout.UNITS}") for unit in _child_paths(app))

@@ -10,7 +10,7 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
-from headworks.model.alerts import Severity
+from headworks.model.alerts import Occurrence, Severity
 from headworks.model.compatibility import Since
 from headworks.model.thresholds import fields_in, thresholds_in
 from headworks.names import split_node
@@ -18,6 +18,7 @@ from headworks.names import split_node
 EVIDENCE_S = 10.0  # between a rule's reports that it is being evaluated
 ALARMS_MAX = 20  # per rule; further keys share one condition
 DETAILED_MAX = 2000  # per rule: the alarms that operators can handle individually
+VIOLATIONS_MAX = 2000  # new or ended ones in one report
 FIRING = "firing"  # the `state` of a transition
 RULE = "rule"  # the prefix of IDs: `rule:hot:pump-1`
 OTHERS = "+"  # replaces the key in the ID of the shared condition
@@ -39,6 +40,8 @@ class RuleSpec(msgspec.Struct, frozen=True):
     notifies: bool = True  # False for a trigger
     severity: Annotated[Severity, Since("0.4.0", restarts=False, ignorable=True)] = "warning"
     message: Annotated[str, Since("0.4.0", restarts=True, ignorable=True)] = ""  # with `PLACEHOLDER`s
+    labels: Annotated[tuple[str, ...], Since("0.5.0", restarts=True, ignorable=False)] = ()  # selectors of devices
+    listed_labels: Annotated[str, Since("0.5.0", restarts=True, ignorable=False)] = ""  # `TopicLabels.packed_for`
 
     @property
     def threshold(self) -> tuple[str, float | None]:
@@ -59,6 +62,35 @@ class Alarm(msgspec.Struct, frozen=True):
 
     key: str
     text: str
+    occurrence: Occurrence | None = None
+    record_key: str | None = None
+    label_candidates: dict[str, str] = {}
+
+
+class Violation(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+    """A period in which a key violates a rule. It begins and ends at the times of records.
+
+    `reading` is the expression that has crossed `limit`, upwards if `direction` is 1. `field` is its first field.
+    """
+
+    id: str = ""
+    serial: int = 0  # increases within a rule
+    key: str = ""
+    text: str = ""
+    headline: str = ""  # for a rule without `message`
+    since_at: float = 0.0
+    raised_at: float = 0.0  # when the rule fired
+    resolved_at: float | None = None
+    outcome: str = ""
+    record_key: str | None = None
+    offset: int = 0  # of the first record
+    field: str = ""
+    reading: str = ""
+    direction: int = 0
+    limit: float | None = None
+    peak: float | None = None
+    peak_at: float | None = None
+    label_candidates: dict[str, str] = {}
 
 
 class Alarms(msgspec.Struct, frozen=True):
@@ -78,6 +110,8 @@ class AlarmDetail(msgspec.Struct, frozen=True, omit_defaults=True):
     record_key: str | None = None
     value: float | bool | str | None = None
     at: float | None = None
+    occurrence: Occurrence | None = None
+    label_candidates: dict[str, str] = {}
 
 
 class AlarmReport(msgspec.Struct, frozen=True):
@@ -85,12 +119,14 @@ class AlarmReport(msgspec.Struct, frozen=True):
 
     alarms: Annotated[dict[str, AlarmDetail], msgspec.Meta(max_length=DETAILED_MAX)]
     retired: tuple[str, ...] = ()
+    violations: Annotated[list[Violation], msgspec.Meta(max_length=VIOLATIONS_MAX + DETAILED_MAX)] = []
 
 
 class KeysToRetire(msgspec.Struct, frozen=True):
     """Response of POST /v1/self/stage/alarms: the key and the wall-clock time of each retirement, by its ID."""
 
     keys: dict[str, tuple[str, float]]
+    is_stored: bool = True  # otherwise the violations must be reported again
     schema: str = "hw.stage.alarms/1"
 
 

@@ -16,6 +16,14 @@ Severity = Literal["critical", "warning", "info"]
 SEVERITIES = ("critical", "warning", "info")
 
 
+class Occurrence(msgspec.Struct, frozen=True):
+    """The latest violation behind an alarm. If it `rearms`, it needs an acknowledgement and a message of its own."""
+
+    serial: int
+    at: float
+    rearms: bool = False
+
+
 class Problem(msgspec.Struct, frozen=True):
     """A snapshot of one cause. `about` is a unit, or a part of the machine such as `storage:/var`."""
 
@@ -35,6 +43,7 @@ class Problem(msgspec.Struct, frozen=True):
     is_standby: bool = False  # taken over from an unavailable server, so it is sent only as an escalation
     labels: Labels = {}  # of its device, or those that all its `devices` share
     devices: DeviceGroup | None = None  # behind a failed gateway, broker or stage
+    occurrence: Occurrence | None = None
 
 
 class AlertChange(msgspec.Struct, frozen=True):
@@ -59,6 +68,8 @@ class Alert(msgspec.Struct, frozen=True):
     is_silenced: bool = False
     resumed_at: float = 0.0  # when its last silence ended
     is_quiet: bool = False  # silenced or grouped ever since it was raised, so there was no event `AlertRaised`
+    is_untold: bool = False  # a new violation awaits its message
+    is_recurrence: bool = False  # the message at `told_at` reports a new violation
 
     def is_acknowledged(self, problem: Problem) -> bool:
         """Whether an acknowledgement covers the problem as it is now."""
@@ -67,7 +78,26 @@ class Alert(msgspec.Struct, frozen=True):
     def repeated(self, problem: Problem, at: float) -> Alert:
         """The alert after a reminder."""
         serial = self.taken_serial + bool(self.taken_by)
-        return replace(self, problem=problem, told_at=at, taken_by="", taken_at=0.0, note="", taken_serial=serial)
+        alert = replace(self, problem=problem, told_at=at, taken_by="", taken_at=0.0, note="", taken_serial=serial)
+        return replace(alert, is_untold=False, is_recurrence=self.is_untold)
+
+    def recurred(self, problem: Problem, at: float) -> Alert:
+        """The alert after a further violation. Escalation starts again only if it was acknowledged.
+
+        A copy may learn of the violation after its acknowledgement, and leaves it to its node to withdraw an older one.
+        """
+        alert = replace(self, problem=replace(self.problem, text=problem.text, occurrence=problem.occurrence))
+        if problem.occurrence is None or not problem.occurrence.rearms:
+            return alert
+        alert = replace(alert, is_untold=True)
+        if not self.taken_by or (problem.shared and self.taken_at > problem.occurrence.at):
+            return alert
+        serial, resumed_at = self.taken_serial + (not problem.shared), min(at, problem.occurrence.at)
+        return replace(alert, taken_by="", taken_at=0.0, note="", taken_serial=serial, resumed_at=resumed_at)
+
+    def retold(self, at: float) -> Alert:
+        """The alert after the message about a further violation."""
+        return replace(self, told_at=at, is_untold=False, is_recurrence=True)
 
     def changed(self, change: AlertChange, at: float) -> Alert:
         """The alert after a change. At the end of a silence it needs a new acknowledgement."""
@@ -84,6 +114,8 @@ class AlertsSeen(msgspec.Struct, frozen=True):
     solved: dict[str, str] = {}
     at: float = 0.0  # the time of the reminders; default: that of the commit
     changed: tuple[AlertChange, ...] = ()
+    recurred: tuple[Problem, ...] = ()
+    retold: tuple[str, ...] = ()
 
 
 class AlertAcknowledged(msgspec.Struct, frozen=True):

@@ -20,6 +20,7 @@ from itertools import islice
 import msgspec
 from msgspec.structs import replace
 
+from headworks.model.alerts import Occurrence
 from headworks.model.devices import DeviceGroup, Labels
 from headworks.model.merged_response import with_node_suffix
 from headworks.names import app_of, on_node
@@ -129,6 +130,7 @@ class Condition(msgspec.Struct, frozen=True):
     labels: Labels = {}  # of its device, or those that all its `devices` share
     devices: DeviceGroup | None = None  # behind a failed gateway, broker or stage
     group: str = ""  # in a flood, the ID of the condition that is listed in its place
+    occurrence: Occurrence | None = None  # of a rule
 
     def concerns(self, unit: str) -> bool:
         """Whether the condition is relevant to a unit of this node, given by its full name."""
@@ -211,7 +213,7 @@ class ConditionRegistry:
 
 
 def _states(conditions: Iterable[Condition]) -> list[object]:
-    return [(item.id, item.failed, item.final, item.pending, item.recurred_at) for item in conditions]
+    return [(item.id, item.failed, item.final, item.pending, item.recurred_at, item.occurrence) for item in conditions]
 
 
 def _one_line(text: str) -> str:

@@ -30,6 +30,11 @@ class Notice(Struct, frozen=True):
         """The ID of the alert's condition."""
         return self.alert.problem.about
 
+    @property
+    def is_recurrence(self) -> bool:
+        """Whether it reports a further violation of an open alert."""
+        return self.kind == "AlertRepeated" and self.alert.is_recurrence
+
 
 class Receipt(Struct, frozen=True, order=True):
     """The last notice about a cluster-wide alert that any server has delivered. The highest `sequence` wins."""
@@ -37,6 +42,7 @@ class Receipt(Struct, frozen=True, order=True):
     sequence: int
     at: float
     is_open: bool
+    occurrence: int = 0  # the serial of the violation that it has reported
 
 
 class Outbox(Struct):

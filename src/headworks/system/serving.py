@@ -66,7 +66,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
         health=health,
         survey=survey,
         notifier=notifier,
-        alerts=AlertWatch(context, survey, notifier),
+        alerts=AlertWatch(context, survey, notifier, secrets),
         secrets=secrets,
         disk=disk,
         distribution=distribution,
@@ -88,6 +88,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
     def members_changed() -> None:
         alerts.wake()
         alerts.replication.wake.set()
+        alerts.episode_replication.wake.set()
         context.distribution.wake.set()
         context.access.wake.set()
         context.replicas.wake.set()
@@ -117,6 +118,8 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         heartbeat.run(),
         ProcessWatch(context).follow(),
         alerts.run(),
+        alerts.episodes.run(),
+        alerts.episode_replication.follow(),
         alerts.replication.follow(),
         VolumeExpiry(context.installation.home, context.controller).run(),
         LimitMonitor(context.home, context.controller, context.clock).follow(),

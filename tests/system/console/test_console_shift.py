@@ -91,7 +91,7 @@ def test_an_operator_handles_devices_and_alarms_on_a_phone(plant: Waterworks, ph
     page.get_by_label("Unit of time").select_option("seconds")
     notifications = len(notified_links(plant, DEVICE))
     agree(phone)
-    expect(page.locator(".notice.good")).to_contain_text(f"Silenced {DEVICE} until")
+    expect(page.locator(".notice.good")).to_contain_text(f"Silenced hot on {DEVICE} until")  # only this alert
     wait_for(lambda: len(notified_links(plant, DEVICE)) > notifications, "the notification after the silence")
     assert plant.get("/v1/silences")["silences"] == []
     expect(acknowledge).to_be_visible()
@@ -116,7 +116,7 @@ def test_an_alarm_is_listed_until_its_device_is_retired(plant: Waterworks, phone
     alarm.get_by_role("link").click()
     page.get_by_role("button", name="Retire …").click()
     agree(phone)
-    expect(page.get_by_role("heading", level=1)).to_have_text("This alert is not open")
+    expect(page.get_by_role("list", name="Timeline")).to_contain_text("Ended, because the device was retired")
     assert plant.get("/v1/devices?search=kessel")["total"] == 0
     phone.open("history")
     expect(page.get_by_role("list", name="Most frequent")).to_contain_text(DEVICE)

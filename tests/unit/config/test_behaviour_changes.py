@@ -112,6 +112,8 @@ CASES = [
     ("PID 1", service(), ""),
     ("headworks.unit", "services: {subject: {command: [/usr/bin/python3.9, a.py]}}", service()),
     ("reinstall the plugin", stage("from: raw, to: out, plugin: scale"), COPY),
+    ("comparison that raised it", rule("when: a > 1"), rule("silent_for: 1m")),
+    ("its own acknowledgement", rule("silent_for: 1m"), COPY),
     ("frozen", rule("when: a > 1"), rule("silent_for: 1m")),
     ("server's limits", stage("from: 'opc.tcp://plc?subtree=i=85', to: out"), stage(MQTT)),
     ("off by over a minute", stage(f"{MQTT}, fields: {{time: time}}"), stage(MQTT)),

@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.core import notifications
-from headworks.core.alert_history import episodes_of, rank
 from headworks.core.alerts import ALERTS_MAX, GROUPED_MAX, Findings, Memory, judge, reopened
 from headworks.core.cluster import alert_exchange
 from headworks.core.cluster.standby_alerts import TAKEOVER_S, StandbyAlerts
 from headworks.core.consequences import consequences
+from headworks.core.episodes.history import episodes_of, rank
 from headworks.core.notification_routes import (
     CONFIRMATION_S,
     destination_name,

@@ -18,7 +18,9 @@ from headworks.client.responses import (
     AlertHistory,
     Alerts,
     AlertShape,
+    AlertTable,
     NotificationTest,
+    OneEpisode,
     RetiredDevice,
     Silences,
     StoredSilence,
@@ -30,6 +32,7 @@ from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.notifications.message import Alert, Record
 
 Function = TypeVar("Function", bound=Callable[..., Any])
+HISTORY_LIMIT = 50
 TIMEOUT_S = 60.0
 TEST_TIMEOUT_S = 90.0  # longer than the deadline of a delivery attempt
 
@@ -67,7 +70,7 @@ def alert() -> None:
 @output_options
 @click.pass_obj
 def ls(cli: CliContext, is_all: bool) -> None:
-    """List open alerts.
+    """List open alerts, and alarms that have ended unacknowledged.
 
     A problem becomes an alert after the delay in `alerts: {after: …}`, or immediately if a unit has failed and will not
     be retried. Units that wait for a failed dependency do not raise separate alerts.
@@ -107,7 +110,8 @@ def _acknowledge_matching(cli: CliContext, pattern: str, body: dict[str, Any]) -
     from headworks.cli.alert_list import acknowledged_view
     from headworks.model.alert_controls import matches_alert
 
-    listed = cli.client().fetch(Alerts, "GET", "/v1/alerts", all=1)["alerts"]
+    current = cli.client().fetch(Alerts, "GET", "/v1/alerts", all=1)
+    listed = current["alerts"] + ([] if body["release"] else current.get("ended", []))
     if not (ids := [entry["about"] for entry in listed if matches_alert(pattern, entry["about"])]):
         raise NotFound(f"cannot find an alert for {pattern}", hint="list alerts with `hw alert ls`", code="no_alert")
     response = cli.client().fetch(Acknowledged, "POST", "/v1/acknowledgements", {**body, "alerts": ids})
@@ -182,23 +186,83 @@ def unsilence(cli: CliContext, name: str) -> None:
 
 @alert.command()
 @click.argument("pattern", default="")
-@click.option("--since", default="7d", show_default=True, metavar="TIME", help="Such as `12h` or `yesterday 18:00`.")
+@click.option("--since", metavar="TIME", help="Such as `12h` or `yesterday 18:00` (default: a week before the end).")
+@click.option("--until", metavar="TIME", help="The end of the period (default: now).")
 @click.option(
-    "--limit", type=click.IntRange(0, 10_000), default=50, show_default=True, metavar="N", help="List at most N alerts."
+    "-l", "--label", "labels", multiple=True, metavar="SELECTOR", help="Only devices with this label, such as `line=2`."
 )
+@click.option(
+    "--limit", type=click.IntRange(0, 50_000), metavar="N", help="List at most N episodes (default: 50, or all as CSV)."
+)
+@click.option("--csv", "is_csv", is_flag=True, help="Print the episodes as CSV.")
 @output_options
 @click.pass_obj
-def history(cli: CliContext, pattern: str, since: str, limit: int) -> None:
-    """List past alerts, and rank the most frequent ones.
+def history(
+    cli: CliContext,
+    pattern: str,
+    *,
+    since: str | None,
+    until: str | None,
+    labels: tuple[str, ...],
+    limit: int | None,
+    is_csv: bool,
+) -> None:
+    """List the episodes of alerts, and rank the most frequent ones.
 
-    PATTERN selects devices, units or IDs, as for `hw alert silence`.
+    Each violation of a rule is an episode. PATTERN selects devices, units or IDs, as for `hw alert silence`.
     """
-    from headworks.cli.alert_list import history_view
+    from headworks.cli.alert_list import PRUNED, history_view, print_history_csv
     from headworks.operations.times import instant
 
-    query = {"pattern": pattern, "since": max(0.0, instant(since, time.time())), "limit": limit}
+    period = {name: max(0.0, instant(text, time.time())) for name, text in (("since", since), ("until", until)) if text}
+    query: dict[str, Any] = {"pattern": pattern, "label": labels, **period}
+    if is_csv:
+        table = cli.client().fetch(AlertTable, "GET", "/v1/alerts/history/table", limit=limit, **query)
+        print_history_csv(table)
+        if table["more"]:
+            cli.message(PRUNED, "yellow")
+        cli.finish(table)
+        return
+    query["limit"] = HISTORY_LIMIT if limit is None else limit
     response = cli.client().fetch(AlertHistory, "GET", "/v1/alerts/history", **query)
     cli.show(response, history_view, lambda response: [entry["about"] for entry in response["episodes"]])
+
+
+@alert.command()
+@click.argument("episode")
+@output_options
+@click.pass_obj
+def show(cli: CliContext, episode: str) -> None:
+    """Show an episode with its peak, messages and notes.
+
+    EPISODE is an ID from `hw alert history`.
+    """
+    from headworks.cli.episode_view import episode_view
+
+    cli.show(cli.client().fetch(OneEpisode, "GET", _episode_path(episode)), episode_view, lambda _: [episode])
+
+
+@alert.command("note")
+@click.argument("episode")
+@click.argument("text")
+@output_options
+@click.pass_obj
+def add_note(cli: CliContext, episode: str, text: str) -> None:
+    """Add a note to an open or past episode.
+
+    EPISODE is an ID from `hw alert history`.
+    """
+    from headworks.cli.episode_view import episode_view
+
+    response = cli.client().fetch(OneEpisode, "POST", f"{_episode_path(episode)}/notes", {"note": text})
+    cli.show(response, episode_view, lambda _: [episode])
+
+
+def _episode_path(id: str) -> str:
+    if not (id.isascii() and id.isalnum()):
+        hint = "list episodes with `hw alert history`"
+        raise NotFound(f"cannot find the episode {id[:80]!r}", hint=hint, code="no_episode")
+    return f"/v1/episodes/{id}"
 
 
 @alert.command()

@@ -234,6 +234,20 @@ CHANGES = {  # by the release that made them
             units(affected.has_threshold),
         ),
         BehaviourChange(
+            "missing limits",
+            "an alarm ends when the comparison that raised it is false, and a key without a limit raises a warning.",
+            units(affected.has_threshold),
+        ),
+        BehaviourChange(
+            "alarms",
+            "each violation of a rule needs its own acknowledgement and message. Without `message`, the text is a "
+            "sentence.",
+            units(affected.is_alert_rule),
+            edition=2,
+            before="a violation within `alerts.after` of the last one keeps its acknowledgement and sends no message. "
+            "Without `message`, the text quotes the record.",
+        ),
+        BehaviourChange(
             "device clocks",
             "a device clock that is off by over a minute raises a warning. Correct the clock or its time zone.",
             units(affected.reads_device_times),

@@ -9,13 +9,16 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from headworks.config.building.declared import Declared
 from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode
 from headworks.config.schema.alerts import AlertRule
 from headworks.config.schema.validate import find_node
+from headworks.devices.labels import topic_labels
 from headworks.model.alert_rules import FIRING, PLACEHOLDER, RuleSpec, rule_unit
-from headworks.model.specs import TopicSpec
+from headworks.model.specs import PlatformSpec, TopicSpec
 from headworks.model.stages import is_topic
 from headworks.model.triggers import Data
 from headworks.names import short
@@ -41,6 +44,7 @@ def stages_of_rules(file: Declared, rules: Mapping[str, AlertRule]) -> Iterator[
         rule = RuleSpec(
             full_name, settings.when, settings.until, settings.for_, settings.silent_for or 0.0,
             settings.key, settings.by, settings.forget_after, severity=settings.severity, message=settings.message,
+            labels=tuple(settings.labels),
         )  # fmt: skip
         if problem := next(_problems(settings), None):
             key, message, hint = problem
@@ -48,6 +52,17 @@ def stages_of_rules(file: Declared, rules: Mapping[str, AlertRule]) -> Iterator[
         else:
             node, location = find_node(file.node, path)[0], file.at(path, key=True)[0]
             yield _stage(rule, location, find_node(node, ("topic",))[0], node)
+
+
+def with_listed_labels(platform: PlatformSpec) -> PlatformSpec:
+    """Give each rule with `labels` the columns of the device lists that it selects by."""
+    units = dict(platform.units)
+    for name, unit in platform.units.items():
+        if (stage := unit.stage) is not None and stage.rule is not None and stage.rule.labels:
+            labels = topic_labels(platform.units.values(), platform.topics.values(), stage.source)
+            rule = replace(stage.rule, listed_labels=labels.packed_for(stage.rule.labels))
+            units[name] = replace(unit, stage=replace(stage, rule=rule))
+    return replace(platform, units=units)
 
 
 def _problems(rule: AlertRule) -> Iterator[tuple[str, str, str]]:

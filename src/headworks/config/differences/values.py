@@ -71,7 +71,7 @@ _SECTIONS = {"Data": "data", "File": "file"}  # triggers whose fields are nested
 _DERIVED = {
     "StageSpec": ("wiring", "instances", "edition", "behaviours"),
     "TopicSchema": ("edition",),
-    "RuleSpec": ("name",),
+    "RuleSpec": ("name", "listed_labels"),
     "Cron": ("seed",),
     "Binding": ("variables", "dependencies", "templates"),
     "Client": ("unit",),

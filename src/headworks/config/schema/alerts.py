@@ -30,6 +30,9 @@ class AlertRule(Section):
         default=None, description="Instead of `when`: alert once a key has sent nothing for this long."
     )
     key: Constant = Field(default="", description="Only records whose key matches this pattern, such as `pump-*`.")
+    labels: Annotated[LabelSelectors, StoredIn(RuleSpec, "labels")] = Field(
+        default=[], description="Only devices with these labels, such as `line=2`."
+    )
     by: Constant = Field(default="", description="A field or SQL expression that identifies a device. Default: `key`.")
     forget_after: Duration = Field(
         default=0.0, description="Forget a key and resolve its alert after this long without a record. `0` keeps it."

@@ -45,7 +45,7 @@ function setResult(line, result) {
 
 const newId = () => `console-${Array.from(crypto.getRandomValues(new Uint8Array(8)), (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 
-const RESPONSES = /^hw alert (ack|silence|unsilence)\b/;
+const RESPONSES = /^hw alert (ack|note|silence|unsilence)\b/;
 
 /** Why the action with this command line is currently disabled; empty if it is not. */
 function obstacle(line) {

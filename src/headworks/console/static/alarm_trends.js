@@ -13,7 +13,10 @@ const POLL_MS = 10_000;
 /** The series of an alarm, or null if it has none in the topics of this node. */
 export function seriesOf({ reading, key, rule, node }) {
   const watched = allRules().find((other) => ruleName(other) === rule && (!node || other.unit === `${withoutNode(other.unit)}@${node}`));
-  if (!reading?.field || !watched) return null;
+  return reading?.field && watched ? seriesIn(reading, key) : null;
+}
+
+export function seriesIn(reading, key) {
   const { topic, field } = reading;
   if (/^[\w.]+$/.test(reading.by) && reading.by !== "key") return { topic, field, by: pathOf(reading.by), name: key };
   if (!key) return { topic, field, by: "none", name: "" };

@@ -36,7 +36,7 @@ export function acknowledge(alert, done, { note, ...more } = {}) {
 }
 
 /** `load` resolves to the alerts. Those that arrive while the dialog is open stay unacknowledged. */
-export const acknowledgeAll = (load, done) => button("Acknowledge all", "hw alert ack", async () => {
+export const acknowledgeAll = (load, done, label = "Acknowledge all") => button(label, "hw alert ack", async () => {
   const ids = (await load()).filter((alert) => alert.raised_at && !alert.taken_by).map((alert) => alert.about);
   askWithNote({ title: `Acknowledge ${many(ids.length, "alert")}`, label: "Acknowledge", text: ACKNOWLEDGED, line: () => "hw alert ack PATTERN" }, (note) => report("Acknowledge", async () => {
     const { alerts, missing } = await post("v1/acknowledgements", { alerts: ids, note });
@@ -48,7 +48,7 @@ const exceptOn = ({ unreachable = [] }) => (unreachable.length ? `; not yet on $
 
 /** The choices for an alert or a device, as `[label, pattern, exact]`. */
 const scopesOf = ({ key, rule, about }) => [
-  key && [`All alarms of ${key}`, key, true], about && ["Only this alert", about, true], rule && key && [`Rule ${rule} for all devices`, `rule:${rule}:*`, false],
+  about && ["Only this alert", about, true], key && [`All alarms of ${key}`, key, true], rule && key && [`Rule ${rule} for all devices`, `rule:${rule}:*`, false],
 ].filter(Boolean);
 
 function askToSilence(subject, done) {
@@ -69,12 +69,12 @@ function askToSilence(subject, done) {
     h("details", {}, h("summary", {}, "Start later"), timeField("Start", null, (at) => { from_at = at; }))];
   askWithNote({ title: "Silence notifications", label: "Silence", text: "Alerts stay visible, and are sent again if they outlast the silence.", fields, line }, (note) => report("Silence", async () => {
     const response = await post("v1/silences", { ...request(), note });
-    return `Silenced ${short(response.silence.pattern)} until ${when(response.silence.until_at)}${exceptOn(response)}`;
+    return `Silenced ${response.silence.pattern === subject.about ? nameOf(subject) : short(response.silence.pattern)} until ${when(response.silence.until_at)}${exceptOn(response)}`;
   }).then(done));
 }
 
 /** `subject`: an alert, `{ key }` for a device, or `{}` to ask for a pattern. */
-export const silence = (subject, done) => button("Silence …", shellLine(["hw", "alert", "silence", subject.key || subject.about || "PATTERN"]), () => askToSilence(subject, done));
+export const silence = (subject, done) => button("Silence …", shellLine(["hw", "alert", "silence", subject.about || subject.key || "PATTERN"]), () => askToSilence(subject, done));
 
 export function endSilence({ id, pattern }, done) {
   const line = shellLine(["hw", "alert", "unsilence", id]);

@@ -2,7 +2,7 @@
 
 import { action } from "./actions.js";
 import { acknowledge, endSilence, silence } from "./alert_actions.js";
-import { alertLink, coded, currentValue, handling, remedy, severityBadge, splitText, stateAndCauses } from "./alerts.js";
+import { alertLink, coded, currentValue, episodeLink, handling, remedy, severityBadge, splitText, stateAndCauses } from "./alerts.js";
 import { now } from "./connection.js";
 import { command, count, h, linkTo, many, short, since, span, state, time } from "./parts.js";
 import { sparkline } from "./trends.js";
@@ -48,12 +48,13 @@ function unitDetails(problem) {
 export function alertRow(alert, { trend, isCompact, done }) {
   const { problem, reading, since_at: began } = alert;
   const [headline, cause] = splitText(alert);
-  const facts = [began && time(began), began && `for ${since(began)}`, alert.rule && `rule ${alert.rule}`, alert.node, problem?.failures > 1 && `failed ${count(problem.failures)} times in a row`];
+  const hasEnded = alert.state === "ended";
+  const facts = [began && time(began), began && (hasEnded ? `lasted ${span(alert.resolved_at - began)}` : `for ${since(began)}`), alert.occurrences > 1 && h("b", {}, `${count(alert.occurrences)} times`), alert.rule && `rule ${alert.rule}`, alert.node, problem?.failures > 1 && `failed ${count(problem.failures)} times in a row`];
   const details = !isCompact && !alert.rule && (problem ? unitDetails(problem) : remedy(alert));
-  return h("article", { class: `alert ${alert.severity}${alert.taken_by || alert.silence ? " handled" : ""}`, "data-key": alert.about },
-    h("div", { class: "what" }, problem ? unitHeading(problem, isCompact) : [h("h2", {}, h("a", { href: alertLink(alert.about) }, headline)), cause],
+  return h("article", { class: `alert ${alert.severity}${alert.taken_by || alert.silence || hasEnded ? " handled" : ""}`, "data-key": alert.about },
+    h("div", { class: "what" }, problem ? unitHeading(problem, isCompact) : [h("h2", {}, h("a", { href: hasEnded ? episodeLink({ id: alert.episode }) : alertLink(alert.about) }, headline)), cause],
       h("p", { class: "meta" }, severityBadge(alert), facts.filter(Boolean).map((fact) => h("span", {}, fact))), handling(alert)),
     reading?.field && h("div", { class: "now" }, currentValue(reading, trend), trend?.buckets && sparkline(trend.buckets, reading.threshold === null ? [] : [reading.threshold])),
-    h("div", { class: "tools" }, alert.raised_at > 0 && acknowledge(alert, done), alert.silence ? endSilence(alert.silence, done) : silence(alert, done)),
+    h("div", { class: "tools" }, alert.raised_at > 0 && acknowledge(alert, done), alert.silence ? endSilence(alert.silence, done) : !hasEnded && silence(alert, done)),
     details && h("div", { class: "details" }, details));
 }

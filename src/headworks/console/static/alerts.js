@@ -2,7 +2,8 @@
 
 import { acknowledge } from "./alert_actions.js";
 import { loadAlerts } from "./connection.js";
-import { age, badge, command, h, short, span, state, time } from "./parts.js";
+import { stateBadge } from "./device_state.js";
+import { age, badge, command, h, short, state, time } from "./parts.js";
 import { measured } from "./trends.js";
 
 const HEADLINE_CHARS = 80;
@@ -11,12 +12,14 @@ const STATES = { recovering: "Back to normal; the alert ends shortly.", stale: "
 const TABS = { overview: "Open", history: "History", silences: "Silences" };
 
 export const alertLink = (id) => `#/alerts/${encodeURIComponent(id)}`;
+export const episodeLink = ({ id, about }) => (id ? `#/episodes/${encodeURIComponent(id)}` : alertLink(about));
 export const severityBadge = ({ severity }, word = severity) => badge(LOOKS[severity] ?? "trouble", word);
 export const alarmBadge = (alert) => h("a", { href: alertLink(alert.about), title: alert.severity }, severityBadge(alert, `${alert.rule}${alert.silence ? ", silenced" : ""}`));
 export const alertTabs = (current) => h("nav", { class: "tabs", "aria-label": "Alert pages" }, Object.entries(TABS).map(([name, title]) => h("a", { href: `#/${name}`, "aria-current": name === current && "page" }, title)));
 
 /** An alarm's text names its device, and omits the rule, which is shown separately. */
-function alertText({ text, rule, key }) {
+function alertText({ text, rule, key, headline, node }) {
+  if (headline) return node ? `${headline} (on ${node})` : headline;
   if (!rule) return short(text);
   const message = text.replace(`rule ${rule}: `, "");
   return message.includes(key) ? message : `${key}: ${message}`;
@@ -28,6 +31,8 @@ export function splitText(alert) {
   const [, headline = text, rest = ""] = (!alert.rule && text.length > HEADLINE_CHARS && text.match(/^(.{24,}?)[:;] (.*)$/)) || [];
   return [headline, rest && h("p", { class: "small" }, coded(rest))];
 }
+
+export const headlineOf = (alert) => splitText(alert)[0];
 
 /** Resolves to a function that returns the open alarms for a topic and one of these keys. */
 export async function alarmsOf(keys) {
@@ -41,7 +46,7 @@ export const incomplete = ({ unreachable }) => unreachable?.length > 0 && h("p",
 /** The newer of the rule's last reading and the end of the trend. */
 export function currentValue(reading, trend) {
   const [at, value] = trend?.last?.[0] > (reading.at ?? 0) ? trend.last : [reading.at, reading.value];
-  return h("p", { class: "current" }, h("b", {}, measured(value, trend?.unit)), h("span", {}, !trend?.unit && `${reading.field} `, at && age(at)));
+  return h("p", { class: "current" }, h("b", {}, measured(value, trend?.unit)), h("span", {}, !trend?.unit && `${reading.field} `, at && age(at)), reading.device_state && reading.device_state !== "good" && stateBadge(reading.device_state));
 }
 
 /** Render the parts of a text between backticks as code. */
@@ -61,7 +66,7 @@ const acknowledgement = ({ taken_by: by, taken_at: at, note }) => ["acknowledged
 
 /** Who has acknowledged or silenced an alert, and whether it is current. */
 export const handling = ({ silence, ...alert }) => [
-  STATES[alert.state], alert.taken_by && acknowledgement(alert), silence && ["silenced until ", time(silence.until_at), " by ", h("b", {}, silence.by), silence.note && `: ${silence.note}`],
+  STATES[alert.state === "active" && alert.resolved_at ? "recovering" : alert.state], alert.taken_by && acknowledgement(alert), silence && ["silenced until ", time(silence.until_at), " by ", h("b", {}, silence.by), silence.note && `: ${silence.note}`],
 ].filter(Boolean).map((line) => h("p", { class: "soft small" }, line));
 
 /** Advice on an alert about the platform. */
@@ -72,8 +77,3 @@ export function remedy({ about, kind, fix, command: line }) {
 
 /** An alert's summary, with a button to acknowledge it or withdraw that. `done` is called after a change. */
 export const care = (alert, done) => [h("span", {}, alert.taken_by ? acknowledgement(alert) : ["raised at ", time(alert.raised_at)]), acknowledge(alert, done)];
-
-/** Past and open occurrences, from `GET /v1/alerts/history`. */
-export const episodeList = (episodes) => h("ol", { "aria-label": "Occurrences" }, episodes.map((episode) => h("li", { class: "alert" }, h("div", { class: "what" },
-  h("a", { href: alertLink(episode.about) }, splitText(episode)[0]),
-  h("p", { class: "meta" }, severityBadge(episode), time(episode.since_at), h("span", {}, episode.resolved_at ? `lasted ${span(episode.resolved_at - episode.since_at)}` : "still open"), episode.silenced && h("span", {}, "silenced")), handling(episode)))));

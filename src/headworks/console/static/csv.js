@@ -10,16 +10,18 @@ const REVOKE_MS = 60_000;
 const cell = (value) => (typeof value === "string" ? `"${FORMULA.test(value) ? "'" : ""}${value.replaceAll('"', '""')}"` : value ?? "");
 
 /** `series`: [{ name, field, buckets }], as in a chart response. */
-function toCsv(series) {
+function toRows(series) {
   const isExact = series.every(({ buckets }) => buckets.every(([, low, high]) => low === high));
   const rows = series.flatMap(({ name, field, buckets }) => buckets.map(([at, low, high]) =>
     [new Date(Math.round(at * 1000)).toISOString(), name, field.replace(/^value\./, ""), ...(isExact ? [low] : [low, high])]));
-  return [["time", "series", "field", ...(isExact ? ["value"] : ["min", "max"])], ...rows].map((row) => `${row.map(cell).join(",")}\r\n`).join("");
+  return [["time", "series", "field", ...(isExact ? ["value"] : ["min", "max"])], ...rows];
+}
+
+export function saveCsv(name, rows) {
+  const href = URL.createObjectURL(new Blob([BOM, rows.map((row) => `${row.map(cell).join(",")}\r\n`).join("")], { type: "text/csv" }));
+  h("a", { href, download: `${name}.csv` }).click();
+  setTimeout(() => URL.revokeObjectURL(href), REVOKE_MS);
 }
 
 /** `series` is a function that returns the current data. */
-export const csvButton = (name, series) => h("button", { type: "button", class: "small csv", onclick: () => {
-  const href = URL.createObjectURL(new Blob([BOM, toCsv(series())], { type: "text/csv" }));
-  h("a", { href, download: `${name}.csv` }).click();
-  setTimeout(() => URL.revokeObjectURL(href), REVOKE_MS);
-} }, "Download CSV");
+export const csvButton = (name, series) => h("button", { type: "button", class: "small csv", onclick: () => saveCsv(name, toRows(series())) }, "Download CSV");

@@ -3,6 +3,7 @@
 import { page as overview } from "./pages/overview.js";
 import { page as alert } from "./pages/alert.js";
 import { page as alertHistory } from "./pages/alert_history.js";
+import { page as episode } from "./pages/episode.js";
 import { page as silences } from "./pages/silences.js";
 import { page as devices } from "./pages/devices.js";
 import { page as dashboards } from "./pages/dashboards.js";
@@ -27,6 +28,7 @@ import { page as access } from "./pages/access.js";
 export const PAGES = [
   { name: "overview", title: "Overview", page: overview },
   { name: "alerts", within: "overview", page: alert },
+  { name: "episodes", within: "overview", page: episode },
   { name: "history", within: "overview", page: alertHistory },
   { name: "silences", within: "overview", page: silences },
   { name: "devices", title: "Devices", page: devices },

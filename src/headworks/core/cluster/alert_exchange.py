@@ -26,7 +26,7 @@ from headworks.model.alert_controls import (
     Silence,
 )
 from headworks.model.alert_rules import split_alarm_id
-from headworks.model.alerts import Alert, AlertAcknowledged, Problem
+from headworks.model.alerts import Alert, AlertAcknowledged, Occurrence, Problem
 from headworks.model.conditions import TEXT_CHARS_MAX
 from headworks.model.devices import DeviceGroup, Labels, split_device_id
 from headworks.model.fleet import CONDITIONS_MAX, OMITTED_CONDITIONS
@@ -45,6 +45,7 @@ class FloodEntry(Struct, frozen=True):
     group: str = ""
     labels: Labels = {}
     devices: DeviceGroup | None = None
+    occurrence: Occurrence | None = None
 
 
 class AlertExchange(Struct, frozen=True):
@@ -80,10 +81,7 @@ def offer(state: State, local_node: str, *, is_server: bool = False) -> AlertExc
     )  # fmt: skip
     own = tuple(alert for alert in state.alerts.values() if not alert.problem.shared)
     problems = (alert.problem for alert in own)
-    entries = (
-        FloodEntry(item.about, item.text, item.failed, item.severity, item.kind, item.group, item.labels, item.devices)
-        for item in problems
-    )
+    entries = (msgspec.convert(item, FloodEntry, from_attributes=True) for item in problems)
     flood = tuple(entries) if len(own) >= CONDITIONS_MAX else ()
     silences, retirements = tuple(controls.silences.values()), tuple(controls.retirements.values())
     return AlertExchange(silences, retirements, acknowledgements, flood, msgspec.to_builtins(own if is_server else ()))
@@ -140,6 +138,8 @@ def accepted_acknowledgements(
         else:
             is_original = split_node(item.about)[1] == sender  # which may be much older than its copy here
             began_at = alert.since_at - SKEW_S * alert.problem.shared
+            if (occurrence := alert.problem.occurrence) and occurrence.rearms and item.at < occurrence.at:
+                continue
             is_current = item.at >= alert.resumed_at and (is_original or item.at >= began_at)
         if is_current:
             yield replace(item, about=alert.problem.about, by=item.by[:NOTE_CHARS_MAX], note=item.note[:NOTE_CHARS_MAX])
@@ -162,6 +162,7 @@ def flood_of(exchange: AlertExchange, node: str) -> list[Problem]:
             group=_flood_group(problem, node, excess),
             labels=problem.labels,
             devices=problem.devices,
+            occurrence=problem.occurrence,
         )
         for problem in exchange.flood
     ]

@@ -7,6 +7,7 @@ system process is unavailable. Read next: `system/api/monitoring/alarms.py`.
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 
 import msgspec
 
@@ -20,16 +21,25 @@ REFRESH_S = 5.0  # between reports while the same keys are in alarm
 TIMEOUT_S = 2.0
 
 
+def post_report(body: bytes) -> bytes:
+    """Send a report. A stage that runs without a platform discards it."""
+    endpoint = Endpoint()
+    if not endpoint.path:
+        return msgspec.json.encode(KeysToRetire({}))
+    return call_once(endpoint, "POST", PATH, body, TIMEOUT_S)
+
+
 class AlarmReports:
     """`retiring` holds the key and the time of each pending retirement, by its ID."""
 
-    def __init__(self, rule: AlertRule) -> None:
-        self._rule = rule
+    def __init__(self, rule: AlertRule, post: Callable[[bytes], bytes] = post_report) -> None:
+        self._rule, self._post = rule, post
         self.retiring = dict[str, tuple[str, float]]()
         self._retired = set[str]()
         self._sent_keys = set[bytes]()
         self._due_at = 0.0
         self._has_failed = False
+        self._is_stored = True
 
     def confirm_retired(self) -> None:
         """The rule has caught up, and has committed its state without the keys in `retiring`."""
@@ -38,22 +48,33 @@ class AlarmReports:
 
     def send(self) -> None:
         """Report a change at once. A rule without state for any key makes no periodic requests."""
-        keys, endpoint = self._rule.alarm_keys, Endpoint()
-        has_news = keys != self._sent_keys or bool(self._retired)
+        rule = self._rule
+        has_news = rule.alarm_keys != self._sent_keys or bool(self._retired)
         if time.monotonic() < self._due_at:
-            is_needed = has_news and not self._has_failed
+            is_needed = (has_news or (bool(rule.unreported) and self._is_stored)) and not self._has_failed
         else:
-            is_needed = has_news or self._rule.has_subjects()
-        if not (is_needed and endpoint.path):
-            return
-        body = msgspec.json.encode(AlarmReport(self._rule.alarm_details(), tuple(self._retired)))
+            is_needed = has_news or bool(rule.unreported) or rule.has_subjects() or bool(self._sent_keys)
+        while is_needed:
+            self._send_report()
+            is_needed = bool(rule.unreported) and self._is_stored and not self._has_failed
+        if self._has_failed:
+            rule.keep_listed()
+
+    def _send_report(self) -> None:
+        rule = self._rule
+        unreported = rule.unreported.oldest()
+        current = rule.open_violations() if len(unreported) == len(rule.unreported) else []
+        report = AlarmReport(rule.alarm_details(), tuple(self._retired), [*unreported, *current])
         try:
-            response = call_once(endpoint, "POST", PATH, body, TIMEOUT_S)
+            response = msgspec.json.decode(self._post(msgspec.json.encode(report)), type=KeysToRetire)
         except (OSError, Error):
             self._has_failed = True
         else:
-            self.retiring = msgspec.json.decode(response, type=KeysToRetire).keys
+            self.retiring = response.keys
             self._retired.clear()
-            self._sent_keys = keys
+            self._sent_keys = rule.alarm_keys
             self._has_failed = False
+            self._is_stored = response.is_stored
+            if response.is_stored:
+                rule.unreported.remove(unreported)
         self._due_at = time.monotonic() + REFRESH_S

@@ -13,19 +13,28 @@ from __future__ import annotations
 
 import heapq
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
-from functools import partial
 from itertools import chain, compress, repeat
 from operator import gt, itemgetter
 
 import msgspec
+from msgspec.structs import replace
 
 from headworks.connectors.claims import digest
 from headworks.errors import Refused
-from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.durations import span
-from headworks.model.alert_rules import ALARMS_MAX, DETAILED_MAX, FIRING, Alarm, AlarmDetail, Alarms, RuleSpec
+from headworks.model.alert_rules import (
+    ALARMS_MAX,
+    DETAILED_MAX,
+    FIRING,
+    Alarm,
+    AlarmDetail,
+    Alarms,
+    RuleSpec,
+    Violation,
+)
+from headworks.model.alerts import Occurrence
 from headworks.model.predicate import parse
 from headworks.model.record_counts import Outcome
 from headworks.records.event_order import is_late, order_ms
@@ -33,12 +42,25 @@ from headworks.records.record_fields import RecordFields
 from headworks.records.truncation import is_marker
 from headworks.stage.devices.device_time import AHEAD_S_MAX, arrival_ms_of
 from headworks.stage.notices import LASTS_S, Notices
-from headworks.stage.rules.alarm_text import alarm_detail, missing_fields, render_message, with_subject
+from headworks.stage.rules.alarm_text import (
+    alarm_detail,
+    excerpt,
+    key_text,
+    missing_fields,
+    render_message,
+    summary_of,
+    with_subject,
+)
 from headworks.stage.rules.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
+from headworks.stage.rules.labelled_keys import LabelledKeys
 from headworks.stage.rules.late_runs import GRACE_S, HeldVerdict, LateRun
+from headworks.stage.rules.measurements import Measurements
+from headworks.stage.rules.subjects import KeySubject, NewestTimes, Timers
+from headworks.stage.rules.undecided_keys import UndecidedKeys
 from headworks.stage.rules.verdicts import (
     DECISIVE,
     IGNORED,
+    UNDECIDED,
     UNEVALUATED,
     VERDICTS,
     VIOLATING,
@@ -46,6 +68,7 @@ from headworks.stage.rules.verdicts import (
     Evaluator,
     Verdict,
 )
+from headworks.stage.rules.violations import UNREPORTED_PREFIX, UnreportedViolations, begun_by, event_time, with_peak
 from headworks.stage.transforms.late_keys import ClocksSetBack, LateKeys
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.transform import Result
@@ -58,45 +81,10 @@ UNMATCHED_S = 60.0  # a `key` pattern is reported once other keys have been arri
 TIMED_KEYS_MAX = 10_000  # the most recently active keys, whose newest timestamp is stored
 BATCH_RECORDS_MIN = 4  # fewer are faster one by one
 TIMES_SAVE_S_MIN, TIMES_SAVED_PER_S = 10.0, 20  # the more keys, the less often their timestamps are stored
-SAMPLE_BYTES_MAX = KEY_CHARS_MAX = 200
+SAMPLE_BYTES_MAX = 200
 _TOPIC, _KEY = b"topic", SUBJECT_PREFIX  # the entry of the whole topic, and the prefix of the subjects
 _TIMES = b"times"
 _UNTIMED = -1  # instead of the timestamp of a clock that has been set back since; only the timer measures `for`
-
-
-class Subject(msgspec.Struct, array_like=True, gc=False):
-    """The state of a key. Times are on the rule's clock, unless noted."""
-
-    seen_at: float = 0.0  # for silence, on the scale of `Timers.heard_s`
-    since_at: float | None = None  # `when` has held since then …
-    since_ms: int = 0  # … which is this timestamp of a record
-    is_firing: bool = False
-    fired_at: float = 0.0  # wall clock; 0 once the alarm is no longer listed
-    sample: str = ""  # the condition at that time, and the record that met it
-
-
-class KeySubject(Subject, array_like=True, gc=False):
-    """Versions up to 0.4.0 read this entry as a `Subject`."""
-
-    late: LateRun | None = None
-    since_arrival_ms: int | None = None  # of the record that has `since_ms`
-
-
-class NewestTimes(Subject, array_like=True, gc=False):
-    """The newest timestamp of each key, healthy ones included. Version 0.3.0 reads this entry as an idle subject."""
-
-    by_key: dict[bytes, int] = {}
-
-
-class Timers(msgspec.Struct, array_like=True):
-    """The state of the whole topic."""
-
-    topic: Subject
-    now: float = 0.0
-    heard_s: float = 0.0  # the time in which records have been arriving
-    resumed_s: float = 0.0  # its value at the end of the last outage
-    has_matched: bool = False  # whether any record has matched `key`
-    keyed_topic: str = ""  # the topic, if the subjects are its keys and the rule has a threshold
 
 
 _decode, _encode = msgspec.msgpack.Decoder(KeySubject).decode, msgspec.msgpack.Encoder().encode
@@ -107,7 +95,9 @@ class AlertRule:
 
     def __init__(self, spec: RuleSpec, topic: str, *, edition: int = 1) -> None:
         self._spec, self._topic, self._sql = spec, topic, Evaluator(spec, edition=edition)
-        self.store = StateStore(f"rule {digest(topic, spec.key, spec.by, spec.where, str(bool(spec.when)))}")
+        settings = topic, spec.key, spec.by, spec.where, str(bool(spec.when)), *sorted(spec.labels)
+        self.store = StateStore(f"rule {digest(*settings)}")
+        self._labelled = LabelledKeys(spec) if spec.labels else None
         self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
         self._listed_at, self._notices = dict[bytes, float](), Notices()
         self._late_keys, self._clocks_set_back = LateKeys(self._notices), ClocksSetBack()
@@ -116,19 +106,23 @@ class AlertRule:
         self._key_matches = dict[bytes, bool]()  # cached results of `_matches_key`, by shortened key
         self._matched_at = 0.0
         self.alarms: Alarms | None = None
-        self._detailed = list[tuple[bytes, Subject]]()  # the oldest alarms, as of the last check
+        self._detailed = list[tuple[bytes, KeySubject]]()  # the oldest alarms, as of the last check
         self._latest = dict[bytes, Record]()  # of the keys in alarm
         self._keyed_topic = topic if spec.when and not (spec.by or spec.where) else ""
         self._dropped = list[str]()
         self._started_at = time.time()
         self._arrived_at = dict[bytes, float]()  # wall clock, of the latest record of each key that has state
         self._unseen_fields = missing_fields(spec.message, None)
+        self._edition = edition
+        self._measurements = Measurements(spec, edition=edition)
+        self._undecided = UndecidedKeys(self._measurements)
         self.restore()
 
     @property
     def warning(self) -> str:
+        unmatched = self._labelled.warning if self._labelled else ""
         texts = self._sql.warning, self._key_warning, self._message_warning, self._notices, self._clocks_set_back
-        return "; ".join(filter(None, map(str, texts)))
+        return "; ".join(filter(None, map(str, (self._undecided.warning, unmatched, *texts))))
 
     @property
     def alarm_keys(self) -> set[bytes]:
@@ -138,13 +132,21 @@ class AlertRule:
         """The alarms with their current values, including those that `alarms` only counts."""
         field = self._spec.threshold[0]
         alarms = ((self._alarm(key, subject), self._latest.get(key)) for key, subject in self._detailed)
-        return {alarm.key: alarm_detail(alarm.text, field, latest) for alarm, latest in alarms}
+        return {alarm.key: alarm_detail(alarm, field, latest) for alarm, latest in alarms}
+
+    def open_violations(self) -> list[Violation]:
+        """Those of `alarm_details`, with their current peaks."""
+        return [subject.violation for _, subject in self._detailed if subject.is_firing and subject.violation]
+
+    def keep_listed(self) -> None:
+        """The system process may not have seen the brief alarms, so their time on the list starts again."""
+        self._listed_at.clear()
 
     def retire(self, retired_at: Mapping[str, float]) -> list[Record]:
         """Forget devices, given by their keys or as alarms display them, unless they have reported since."""
         subjects = [key for key in self.store.entries if key.startswith(_KEY)] if retired_at else []
         names = [(_KEY + name.encode(), name) for name in retired_at]
-        names += [(key, name) for key in subjects if (name := _text(key[1:], KEY_CHARS_MAX)) in retired_at]
+        names += [(key, name) for key in subjects if (name := key_text(key[1:])) in retired_at]
         keys = {key for key, name in names if self._last_arrival(key) <= retired_at[name]}
         return [transition for key in sorted(keys) for transition in self._forget(key)]
 
@@ -157,24 +159,28 @@ class AlertRule:
     def reset(self, *, is_rewound: bool) -> None:
         """Discard the stored state. If only `key` has changed, the keys that still match keep theirs."""
         entries = self.store.entries
-        old = msgspec.msgpack.decode(entries[_TOPIC], type=Timers) if _TOPIC in entries else Timers(Subject())
+        old = msgspec.msgpack.decode(entries[_TOPIC], type=Timers) if _TOPIC in entries else Timers(KeySubject())
         is_valid = bool(self._keyed_topic) and old.keyed_topic == self._keyed_topic and not is_rewound
         firing = [(old.topic.fired_at, "")] if old.topic.is_firing else []
+        self.unreported = UnreportedViolations(self.store)
+        self._end_violation(old.topic, time.time(), "rule changed")
         for key in [key for key in entries if key.startswith(_KEY)]:
             if not (is_valid and fnmatchcase(key[1:].decode(errors="replace"), self._spec.key or "*")):
                 if (subject := _decode(entries[key])).is_firing:
-                    firing.append((subject.fired_at, _text(key[1:], KEY_CHARS_MAX)))
+                    firing.append((subject.fired_at, key_text(key[1:])))
+                    self._end_violation(subject, time.time(), "rule changed")
                 self.store.put(key, None)
         self._dropped = [name for _, name in heapq.nsmallest(ALARMS_MAX, firing)]
         if is_valid:
-            self.store.put(_TOPIC, _encode(msgspec.structs.replace(old, has_matched=False)))
+            self.store.put(_TOPIC, _encode(replace(old, has_matched=False)))
         else:
-            self.store.clear()
+            self.store.put(_TIMES, None)
+            self.store.put(_TOPIC, _encode(Timers(KeySubject(), serial=old.serial)))
 
     def restore(self) -> None:
         """Continue from the contents of the store."""
         stored = self.store.entries.get(_TOPIC)
-        self.timers = msgspec.msgpack.decode(stored, type=Timers) if stored else Timers(Subject())
+        self.timers = msgspec.msgpack.decode(stored, type=Timers) if stored else Timers(KeySubject())
         self.timers.keyed_topic = self._keyed_topic
         self._saved_at = self.timers.now
         self.timers.has_matched |= self.has_subjects()  # version 0.3.0 did not store it
@@ -183,6 +189,7 @@ class AlertRule:
         self._times_due_at = 0.0
         self.is_current = False  # whether records are applied as they arrive, and not from a backlog
         self._key_matches.clear()
+        self.unreported = UnreportedViolations(self.store)
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         transitions, failed = list[Record](), dict[int, str]()
@@ -190,10 +197,12 @@ class AlertRule:
         had_matched = self.timers.has_matched
         numbers: Sequence[int] = range(len(records))
         verdicts = None
+        excluded = self._excluded_by_labels(records)
+        transitions += self._drop(subject_of(records[number]) for number in excluded if not self._spec.by)
         if len(records) >= BATCH_RECORDS_MIN and self._sql.takes_batches:
             batch = records if isinstance(records, DecodedBatch) else DecodedBatch(records)
             if not batch.has_markers:
-                verdicts = self._sql.evaluate_batch(batch, self._select(batch))
+                verdicts = self._sql.evaluate_batch(batch, _cleared(self._select(batch), excluded))
                 numbers = self._apply_healthy(verdicts, batch.times_ms)
                 if ignored := verdicts.indexes(IGNORED):
                     outcomes["filtered"] = ignored
@@ -208,7 +217,7 @@ class AlertRule:
                 if verdicts and (verdict := VERDICTS.get(verdicts.codes[number])):
                     result = self._apply_evaluated(verdicts.subjects.keys[number], record, verdict)
                 else:
-                    result = self._apply(partition, record)
+                    result = "filtered" if number in excluded else self._apply(partition, record)
             except Refused as error:
                 failed[number] = error.message
                 continue
@@ -216,10 +225,38 @@ class AlertRule:
                 transitions += result
             else:
                 outcomes.setdefault(result, []).append(number)
+        if verdicts and self._measurements.has_limit_fields:
+            self._note_undecided(verdicts, records)
         if len(self._newest_ms) > 2 * TIMED_KEYS_MAX:
             self._newest_ms = self._most_recent_times()
         self._save_timers(is_urgent=bool(transitions) or self.timers.has_matched != had_matched)
         return Result(transitions, failed, outcomes)
+
+    def _excluded_by_labels(self, records: Sequence[Record]) -> set[int]:
+        if (labelled := self._labelled) is None:
+            return set()
+        tracked = self.store.entries
+        excluded = {
+            n for n, item in enumerate(records) if not labelled.selects(item, is_tracked=subject_of(item) in tracked)
+        }
+        labelled.count(len(records) - len(excluded), self.timers.now)
+        return excluded
+
+    def _drop(self, keys: Iterable[bytes]) -> list[Record]:
+        """Forget the keys whose labels no longer match."""
+        transitions = list[Record]()
+        for key in sorted(self.store.entries.keys() & set(keys)):
+            if ended := self._forget(key, outcome="rule changed"):
+                self._dropped = [*self._dropped, key_text(key[1:])][-ALARMS_MAX:]
+                transitions += ended
+        return transitions
+
+    def _note_undecided(self, verdicts: BatchVerdicts, records: Sequence[Record]) -> None:
+        if self._undecided.checked_at or verdicts.indexes(*UNDECIDED):
+            newest = dict(zip(verdicts.subjects.keys, range(len(records)), strict=True))
+            for key, number in newest.items():
+                if verdict := VERDICTS.get(verdicts.codes[number]):
+                    self._undecided.observe(key, records[number], verdict.violates, self.timers.now)
 
     def _select(self, batch: DecodedBatch) -> bytes:
         """For each record, whether it matches `key`."""
@@ -266,7 +303,7 @@ class AlertRule:
             if self._ignored_at is None:
                 self._ignored_at = timers.now
             if timers.now - self._ignored_at >= UNMATCHED_S or fnmatchcase(key, f"*/{pattern}"):
-                sample = _text(record.key or b"", KEY_CHARS_MAX)
+                sample = key_text(record.key or b"")
                 self._key_warning = f"no key so far matches `{pattern}`; the topic has keys such as `{sample}`"
         return False
 
@@ -280,6 +317,7 @@ class AlertRule:
         if spec.where and not parse(spec.where)(RecordFields(partition, record)):
             return "filtered"
         key, verdict = self._sql.evaluate(record)
+        self._undecided.observe(key, record, verdict.violates, self.timers.now)
         return self._apply_evaluated(key, record, verdict)
 
     def _apply_evaluated(self, key: bytes, record: Record, verdict: Verdict) -> list[Record] | Outcome:
@@ -287,7 +325,12 @@ class AlertRule:
         if subject is not None or verdict.violates or not self._spec.when:
             self._arrived_at[key] = time.time() if self.is_current else min(time.time(), order_ms(record) / 1000)
         if not self._spec.when:
-            return self._record_arrival(key, subject)
+            return self._record_arrival(key, subject, record)
+        causes: Sequence[str] = ()
+        if subject is not None and (subject.is_firing or subject.since_at is not None or subject.late):
+            verdict, causes = self._measurements.decide(record, verdict, subject.causes)
+        elif verdict.violates:
+            _, causes = self._measurements.decide(record, verdict, ())
         has_verdict = verdict.violates is not None or verdict.recovers is not None
         if has_verdict and not self._advance_time(key, subject, order_ms(record)):
             self._hold_late(key, subject or KeySubject(self.timers.now), record, verdict)
@@ -296,7 +339,10 @@ class AlertRule:
             return []
         if has_verdict and (key in self._latest or len(self._latest) < 2 * DETAILED_MAX):
             self._latest[key] = record
-        return self._apply_current(key, subject or KeySubject(self.timers.now), record, verdict)
+        subject = subject or KeySubject(self.timers.now)
+        if has_verdict or not is_late(order_ms(record), self._newest_ms.get(shortened(key), 0)):
+            subject.causes = tuple(causes)
+        return self._apply_current(key, subject, record, verdict)
 
     def _advance_time(self, key: bytes, subject: KeySubject | None, time_ms: int) -> bool:
         """Make a timestamp the newest of its key. Returns false if it is late."""
@@ -324,7 +370,8 @@ class AlertRule:
             subject.late = LateRun(now, time_ms, now, time_ms, [])
         subject.late.last_at, subject.late.last_ms = now, time_ms
         if subject.late.is_new(verdict):
-            subject.late.add(HeldVerdict(now, *verdict, self._sample(key, record) if verdict.violates else ""))
+            sample, violation = self._onset(key, record) if verdict.violates else ("", None)
+            subject.late.add(HeldVerdict(now, *verdict, sample, violation))
         subject.seen_at = now
         self._put(key, subject)
 
@@ -336,9 +383,11 @@ class AlertRule:
         transitions = list[Record]()
         for change in run.changes:
             held_ms = 0 if subject.since_at is None else round((change.at - subject.since_at) * 1000)
-            transitions += self._apply_verdict(
-                key, subject, change.verdict, held_ms, partial(str, change.sample), at=change.at
-            )
+            wall_at = time.time() - (self.timers.now - change.at)
+            if change.violates and subject.since_at is None and not subject.is_firing:
+                subject.since_at, subject.sample = change.at, change.sample
+                subject.pending = replace(change.violation or Violation(), since_at=wall_at, peak_at=wall_at)
+            transitions += self._apply_verdict(key, subject, change.verdict, held_ms, wall_at)
         self._clocks_set_back.add(key[1:], run.last_ms, self.timers.now - run.last_at)
         self._late_keys.observe(key[1:], is_late=False)
         self._newest_ms[shortened(key)], self._times_due_at = run.last_ms, 0.0
@@ -364,31 +413,45 @@ class AlertRule:
         if verdict.violates and subject.since_at is None and not subject.is_firing:
             subject.since_ms = time_ms
             subject.since_arrival_ms = arrival_ms_of(record) if self._spec.for_s else None
+            subject.since_at = now
+            subject.sample, subject.pending = self._onset(key, record)
+        elif verdict.violates and subject.is_firing and subject.violation:
+            subject.violation = with_peak(subject.violation, record, self._measurements)
+        elif verdict.violates and subject.pending:
+            subject.pending = with_peak(subject.pending, record, self._measurements)
         held_ms = 0 if subject.since_ms == _UNTIMED else time_ms - subject.since_ms
         if not held_ms and subject.since_at is not None and subject.since_arrival_ms:  # the clock may be frozen
             held_ms = (arrival_ms_of(record) or 0) - subject.since_arrival_ms
-        transitions = self._apply_verdict(key, subject, verdict, held_ms, partial(self._sample, key, record), at=now)
+        transitions = self._apply_verdict(key, subject, verdict, held_ms, event_time(record))
         self._put(key, subject)
         return transitions
 
     def _apply_verdict(
-        self, key: bytes, subject: Subject, verdict: Verdict, held_ms: int, sample: Callable[[], str], *, at: float
+        self, key: bytes, subject: KeySubject, verdict: Verdict, held_ms: int, wall_at: float
     ) -> list[Record]:
         """A null verdict, as for a missing field, changes nothing. `held_ms`: since the violation began, if any."""
         transitions = []
         if subject.is_firing:
             if verdict.recovers == 1 and verdict.violates != 1:
-                transitions.append(self._toggle(key, subject))
+                transitions.append(self._toggle(key, subject, wall_at))
         elif verdict.violates is not None:
-            if verdict.violates and subject.since_at is None:
-                subject.since_at, subject.sample = at, sample()
             held_ms += verdict.violates  # a value holds until the next one
             if subject.since_at is not None and held_ms > self._spec.for_s * 1000:
-                transitions.append(self._toggle(key, subject))
-                return transitions + self._apply_verdict(key, subject, verdict, 0, sample, at=at)
+                transitions.append(self._toggle(key, subject, wall_at))
+                return transitions + self._apply_verdict(key, subject, verdict, 0, wall_at)
             if not verdict.violates:
-                subject.since_at = None
+                subject.since_at = subject.pending = None
         return transitions
+
+    def _onset(self, key: bytes, record: Record) -> tuple[str, Violation]:
+        """The sample and the violation, for the first violating record of a key."""
+        spec = self._spec
+        exceeded = self._measurements.exceeded(record, spec.message)
+        violation = begun_by(record, exceeded)
+        if not spec.message:
+            summary = summary_of(violation, spec.when, record)
+            violation = replace(violation, headline=f"{key_text(key[1:]) or self._topic}: {summary}")
+        return self._sample(key, record), violation
 
     def _sample(self, key: bytes, record: Record) -> str:
         if self._spec.message:
@@ -396,21 +459,23 @@ class AlertRule:
                 self._unseen_fields &= missing_fields(self._spec.message, record)
                 names = ", ".join(f"`{name}`" for name in sorted(self._unseen_fields))
                 self._message_warning = names and f"`message` uses {names}, which no violating record has had so far"
-            return render_message(self._spec.message, _text(key[1:], KEY_CHARS_MAX) or self._topic, record)
-        return f"{self._spec.when[:200]}: {_text(record.value or b'', SAMPLE_BYTES_MAX)}"
+            return render_message(self._spec.message, key_text(key[1:]) or self._topic, record)
+        return f"{self._spec.when[:200]}: {excerpt(record.value or b'', SAMPLE_BYTES_MAX)}"
 
-    def _record_arrival(self, key: bytes, subject: Subject | None) -> list[Record]:
+    def _record_arrival(self, key: bytes, subject: KeySubject | None, record: Record) -> list[Record]:
         timers, transitions = self.timers, []
         # A long pause counts only in part, or all keys would be overdue when the first one returns.
         timers.heard_s += min(timers.now - timers.topic.seen_at, self._spec.silent_s / 2)
         timers.topic.seen_at = timers.now
         if timers.topic.is_firing:
             timers.resumed_s = timers.heard_s
-            transitions.append(self._toggle(_TOPIC, timers.topic))
+            transitions.append(self._toggle(_TOPIC, timers.topic, time.time()))
         if subject is None or subject.is_firing or timers.heard_s - subject.seen_at > self._slack_s:
             subject = subject or KeySubject()
             subject.seen_at = timers.heard_s
-            transitions += [self._toggle(key, subject)] if subject.is_firing else []
+            if subject.pending is None and len(self.store.entries) <= TIMED_KEYS_MAX:  # for the labels of its alarm
+                subject.pending = begun_by(record, None)
+            transitions += [self._toggle(key, subject, time.time())] if subject.is_firing else []
             self._put(key, subject)
         return transitions
 
@@ -419,12 +484,12 @@ class AlertRule:
 
         All records that the topic had at that moment must have been applied.
         """
-        spec, timers, transitions, listed = self._spec, self.timers, list[Record](), list[tuple[bytes, Subject]]()
+        spec, timers, transitions, listed = self._spec, self.timers, list[Record](), list[tuple[bytes, KeySubject]]()
         for key, stored in list(self.store.entries.items()):
-            if key == _TIMES:
+            if key == _TIMES or key.startswith(UNREPORTED_PREFIX):
                 continue
             subject = timers.topic if key == _TOPIC else _decode(stored)
-            if isinstance(subject, KeySubject) and subject.late is not None:
+            if subject.late is not None:
                 transitions += self._check_late(key, subject, subject.late, now)
             age_s = (now if spec.when or key == _TOPIC else heard_s) - subject.seen_at - self._slack_s
             if key != _TOPIC and 0 < spec.forget_s <= age_s:
@@ -435,14 +500,16 @@ class AlertRule:
             else:
                 is_due = age_s >= spec.silent_s and (key == _TOPIC or heard_s - timers.resumed_s >= spec.silent_s)
             if is_due and not subject.is_firing:
-                transitions.append(self._toggle(key, subject))
+                silent_since = self._arrived_at.get(key, time.time() - spec.silent_s)
+                transitions.append(self._toggle(key, subject, time.time() if spec.when else silent_since))
             if subject.fired_at:
                 if timers.now - self._listed_at.setdefault(key, timers.now) < LISTED_S_MIN or subject.is_firing:
                     listed.append((key, subject))
                 else:
-                    subject.fired_at = 0.0
+                    subject.fired_at, subject.violation = 0.0, None
                     del self._listed_at[key]
                 self._put(key, subject)
+        self._undecided.update_warning(timers.now)
         self._save_times()
         self._save_timers()
         self._detailed = heapq.nsmallest(DETAILED_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))
@@ -456,17 +523,20 @@ class AlertRule:
         )
         return transitions
 
-    def _forget(self, key: bytes) -> list[Record]:
+    def _forget(self, key: bytes, *, outcome: str = "retired") -> list[Record]:
         stored = self.store.entries.get(key)
         self.store.put(key, None)
         self._listed_at.pop(key, None)
         self._newest_ms.pop(shortened(key), None)
-        return [self._toggle(key, subject)] if stored and (subject := _decode(stored)).is_firing else []
+        self._undecided.forget(key)
+        if stored and (subject := _decode(stored)).is_firing:
+            return [self._toggle(key, subject, time.time(), outcome=outcome)]
+        return []
 
-    def _put(self, key: bytes, subject: Subject) -> None:
+    def _put(self, key: bytes, subject: KeySubject) -> None:
         if key != _TOPIC:
             is_needed = self._spec.silent_s or subject.fired_at or subject.since_at is not None
-            has_late = isinstance(subject, KeySubject) and subject.late is not None
+            has_late = subject.late is not None
             self.store.put(key, _encode(subject) if is_needed or has_late else None)
         elif subject != msgspec.msgpack.decode(self.store.entries[key], type=Timers).topic:
             self._save_timers(is_urgent=True)
@@ -482,26 +552,67 @@ class AlertRule:
             self.store.put(_TOPIC, _encode(self.timers))
             self._saved_at = self.timers.now
 
-    def _toggle(self, key: bytes, subject: Subject) -> Record:
+    def _toggle(self, key: bytes, subject: KeySubject, wall_at: float, *, outcome: str = "recovered") -> Record:
         subject.is_firing, subject.since_at = not subject.is_firing, None
         subject.fired_at = subject.fired_at or time.time()
+        if subject.is_firing:
+            self._begin_violation(key, subject, wall_at)
+        else:
+            self._end_violation(subject, wall_at, outcome)
         alarm, state = self._alarm(key, subject), FIRING if subject.is_firing else "resolved"
         self._dropped = [name for name in self._dropped if name != alarm.key]
         value = {"rule": self._spec.name, "state": state, "subject": alarm.key or None, "text": alarm.text}
         return Record(None if key == _TOPIC else key[1:] or None, msgspec.json.encode(value))
 
-    def _alarm(self, key: bytes, subject: Subject) -> Alarm:
-        spec, name = self._spec, "" if key == _TOPIC else _text(key[1:], KEY_CHARS_MAX)
+    def _begin_violation(self, key: bytes, subject: KeySubject, wall_at: float) -> None:
+        """The ID depends on the first record, so that reading a topic again adds no episodes."""
+        begun, now = subject.pending or Violation(since_at=wall_at), time.time()
+        if not self._spec.when:
+            begun = replace(begun, since_at=wall_at)
+        subject.pending, subject.violation = None, begun
+        self.timers.serial = max(self.timers.serial + 1, int(now * 1000))
+        self._listed_at.pop(key, None)
+        alarm = self._alarm(key, subject)
+        id = digest(self._spec.name, key.hex(), str(begun.since_at), str(begun.offset))
+        subject.violation = replace(
+            begun, id=id, serial=self.timers.serial, key=alarm.key, text=alarm.text, raised_at=round(now, 3)
+        )
+        self._report(subject.violation)
+
+    def _end_violation(self, subject: KeySubject, wall_at: float, outcome: str) -> None:
+        if (violation := subject.violation) is None or violation.resolved_at is not None:
+            return
+        if wall_at <= violation.since_at:  # the device's clock is frozen or was set back
+            wall_at = violation.since_at + max(0.0, time.time() - violation.raised_at)
+        subject.violation = replace(violation, resolved_at=wall_at, outcome=outcome)
+        self._report(subject.violation)
+
+    def _report(self, violation: Violation) -> None:
+        if self._spec.notifies and not self.unreported.put(violation):
+            self._notices.add("episodes", "some alarms are missing from the history, because too many await storage")
+
+    def _alarm(self, key: bytes, subject: KeySubject) -> Alarm:
+        name = "" if key == _TOPIC else key_text(key[1:])
+        text = self._text(key, name, subject.sample)
+        if (violation := subject.violation) is None:
+            return Alarm(name, text)
+        if self._edition > 1:
+            text = violation.headline or text
+        occurrence = Occurrence(violation.serial, violation.raised_at, rearms=self._edition > 1)
+        return Alarm(name, text, occurrence, violation.record_key, violation.label_candidates)
+
+    def _text(self, key: bytes, name: str, sample: str) -> str:
+        spec = self._spec
         if spec.message and key != _TOPIC:
-            message = subject.sample if spec.when else render_message(spec.message, name or self._topic, None)
-            return Alarm(name, with_subject(spec.message, name or self._topic, message))
+            message = sample if spec.when else render_message(spec.message, name or self._topic, None)
+            return with_subject(spec.message, name or self._topic, message)
         if spec.when:
-            return Alarm(name, f"{name or self._topic} has {subject.sample}")
+            return f"{name or self._topic} has {sample}"
         if key == _TOPIC:
             matching = "matching " * bool(spec.key or spec.where)
-            return Alarm(name, f"{self._topic} has had no {matching}records for {span(spec.silent_s)}")
-        return Alarm(name, f"{name or 'a sender without a key'} has sent nothing for {span(spec.silent_s)}")
+            return f"{self._topic} has had no {matching}records for {span(spec.silent_s)}"
+        return f"{name or 'a sender without a key'} has sent nothing for {span(spec.silent_s)}"
 
 
-def _text(data: bytes, bytes_max: int) -> str:
-    return escape_controls(data[:bytes_max].decode(errors="backslashreplace")) + "…" * (len(data) > bytes_max)
+def _cleared(mask: bytes, indexes: set[int]) -> bytes:
+    return bytes(bit and number not in indexes for number, bit in enumerate(mask)) if indexes else mask

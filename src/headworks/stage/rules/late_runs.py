@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import msgspec
 
+from headworks.model.alert_rules import Violation
 from headworks.stage.rules.verdicts import Verdict
 
 GRACE_S = 30.0  # for a current record
@@ -24,6 +25,7 @@ class HeldVerdict(msgspec.Struct, array_like=True, gc=False):
     violates: bool | int | None
     recovers: bool | int | None
     sample: str
+    violation: Violation | None = None  # that it would begin
 
     @property
     def verdict(self) -> Verdict:

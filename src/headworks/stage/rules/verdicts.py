@@ -38,6 +38,7 @@ IGNORED, UNEVALUATED = 0, 1
 _DIGIT = "3 * ifnull(violates, 2) + ifnull(recovers, 2)"
 VERDICTS = {ord("0") + number: Verdict(*pair) for number, pair in enumerate(product((0, 1, None), repeat=2))}
 VIOLATING = bytes(code for code, verdict in VERDICTS.items() if verdict.violates)
+UNDECIDED = bytes(code for code, verdict in VERDICTS.items() if verdict.violates is None)
 DECISIVE = bytes(code for code, verdict in VERDICTS.items() if verdict != (None, None))
 
 

@@ -14,17 +14,26 @@ from headworks.model.alerts import Problem
 from headworks.model.fleet import OMITTED_CONDITIONS
 from headworks.model.state import State
 from headworks.names import split_node
+from headworks.system.alerts.labels import LabelSource, alarm_labels, no_labels
 
 AlarmDetails = dict[str, dict[str, AlarmDetail]]  # the latest report of each rule's stage
 
 
 def with_members(
-    listed: Mapping[str, Problem], state: State, details: AlarmDetails, floods: Mapping[str, list[Problem]]
+    listed: Mapping[str, Problem],
+    state: State,
+    details: AlarmDetails,
+    floods: Mapping[str, list[Problem]],
+    labels_of: LabelSource = no_labels,
 ) -> dict[str, Problem]:
     """Add the members of shared conditions. A check-in's count raises no alert if it has no members of its own."""
     problems = dict(listed)
     for id, group in listed.items():
-        members = {item.about: item for item in _members_of(group, state, details, floods) if item.about not in listed}
+        members = {
+            item.about: item
+            for item in _members_of(group, state, details, floods, labels_of)
+            if item.about not in listed
+        }
         problems |= members
         if members and all(member.group != id for member in members.values()):
             del problems[id]
@@ -32,7 +41,7 @@ def with_members(
 
 
 def _members_of(
-    group: Problem, state: State, details: AlarmDetails, floods: Mapping[str, list[Problem]]
+    group: Problem, state: State, details: AlarmDetails, floods: Mapping[str, list[Problem]], labels_of: LabelSource
 ) -> Iterator[Problem]:
     """The problems behind a condition, if it is shared. Until their source has reported, the stored ones stay open."""
     subject, node = split_node(group.about)
@@ -44,7 +53,13 @@ def _members_of(
     elif group.about == others_id(rule):
         member = replace(group, group=group.about, recurred_at=0.0)
         reported = [
-            replace(member, about=alarm_id(rule, key), text=f"rule {rule}: {detail.text}")
+            replace(
+                member,
+                about=alarm_id(rule, key),
+                text=f"rule {rule}: {detail.text}",
+                occurrence=detail.occurrence,
+                labels=alarm_labels(state, labels_of, alarm_id(rule, key), detail),
+            )
             for key, detail in details.get(rule_unit(rule), {}).items()
         ]
         retiring = {alarm_id(rule, key) for key in state.alert_controls.retiring(rule_unit(rule)).values()}

@@ -39,6 +39,7 @@ class AlarmReading(msgspec.Struct, frozen=True):
     threshold: float | None
     value: float | bool | str | None
     at: float | None
+    device_state: str = ""  # if a source on its node reads the device
 
 
 class AlertShape(msgspec.Struct, frozen=True):
@@ -46,6 +47,8 @@ class AlertShape(msgspec.Struct, frozen=True):
 
     `output` is the last lines of the run that caused it, and is set only for the newest ten in the list of alerts.
     `state` is `active`, `recovering` (the problem has ended), or `stale` (its rule is stopped or its node is offline).
+    `episode` is the latest of its `occurrences`, and `resolved_at` the end of that. `headline` replaces the text of a
+    rule without `message`.
     """
 
     about: str
@@ -69,6 +72,10 @@ class AlertShape(msgspec.Struct, frozen=True):
     silence: SilenceShape | None = None
     reading: AlarmReading | None = None
     labels: Labels = {}
+    episode: str = ""
+    headline: str = ""
+    occurrences: int = 1
+    resolved_at: float | None = None
 
 
 class AlertCounts(msgspec.Struct, frozen=True):

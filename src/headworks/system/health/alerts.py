@@ -8,24 +8,32 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from math import inf
 
 from msgspec.structs import replace
 
+from headworks.config.known_secrets import KnownSecrets
 from headworks.core.alert_controls import next_change_s
-from headworks.core.alerts import Findings, Memory, judge, next_check_s, reopened
+from headworks.core.alerts import Findings, Memory, held_back, judge, next_check_s, reopened
 from headworks.core.consequences import consequences
+from headworks.core.episodes.log import EpisodeLog
+from headworks.core.episodes.recording import RuleSource
 from headworks.core.notification_routes import CONFIRMATION_S, unconfirmed
 from headworks.model.alert_controls import AlertControlsChanged, silences_in
-from headworks.model.alert_rules import AlarmDetail, rule_unit, split_alarm_id
+from headworks.model.alert_rules import AlarmDetail, Violation, alarm_id, rule_unit, split_alarm_id
 from headworks.model.alerts import Alert, AlertsSeen, Problem
 from headworks.model.conditions import Condition
 from headworks.model.fleet import OMITTED_CONDITIONS
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY
+from headworks.model.notifications import Notice
 from headworks.model.state import State
 from headworks.names import split_node
+from headworks.system.alerts.episode_replication import EpisodeReplication
+from headworks.system.alerts.episodes import Episodes
 from headworks.system.alerts.floods import AlarmDetails, with_members
+from headworks.system.alerts.labels import alarm_labels
 from headworks.system.alerts.replication import AlertReplication
 from headworks.system.context import SystemContext
 from headworks.system.health.sources.rules import is_idle
@@ -41,10 +49,15 @@ BUSY_FRACTION = 0.1  # of the event loop's time, at most
 class AlertWatch:
     """Raises, repeats and resolves alerts while the platform runs."""
 
-    def __init__(self, context: SystemContext, survey: ConditionSurvey, notifier: Notifier) -> None:
+    def __init__(
+        self, context: SystemContext, survey: ConditionSurvey, notifier: Notifier, secrets: KnownSecrets
+    ) -> None:
         self._controller, self._survey, self._notifier = context.controller, survey, notifier
         self._unit_data, self._peers, self._started = context.unit_data, context.nodes.peers, context.clock.now()
         self.replication = AlertReplication(context)
+        self.episodes = Episodes(context)
+        self.episode_replication = EpisodeReplication(context, self.episodes, secrets)
+        notifier.on_delivered.append(self._record_delivery)
         self._outlasted = dict[str, float]()  # by alert: the time of a retirement after which its device reported
         self.details: AlarmDetails = {}
         self._memory = Memory()
@@ -57,6 +70,8 @@ class AlertWatch:
         instances = filter(None, map(state.instances.get, names))
         if any(is_final(instance) and instance.unit not in state.alerts for instance in instances):
             self._urgent.set()
+        if ALERTS_KEY in keys:
+            self.episode_replication.wake.set()
         if names or not keys or keys & {ALERTS_KEY, ALERT_CONTROLS_KEY, PLATFORM_KEY}:
             self._changed.set()
 
@@ -66,9 +81,39 @@ class AlertWatch:
 
     def record_details(self, unit: str, alarms: dict[str, AlarmDetail]) -> None:
         """Store the report of a rule's stage."""
-        if alarms.keys() != self.details.get(unit, {}).keys():
+        if _occurrences(alarms) != _occurrences(self.details.get(unit, {})):
             self.wake()
         self.details[unit] = alarms
+
+    async def record_violations(self, source: RuleSource, violations: Sequence[Violation]) -> bool:
+        """Store the violations of a rule as episodes, and return whether they are durable."""
+        await self.episodes.loaded.wait()
+        state, now = self._controller.state, self._controller.now().wall
+        for violation in violations:
+            id = alarm_id(source.rule.name, violation.key)
+            labels = alarm_labels(state, self._unit_data.devices.labels_of, id, violation)
+            self.episodes.recording.record_violation(source, violation, labels, now)
+        if self.episodes.recording.has_news:
+            self.wake()
+        return not violations or await self.episodes.save()
+
+    async def current_episodes(self) -> EpisodeLog:
+        """The episodes, including the latest changes of alerts."""
+        await self.episodes.loaded.wait()
+        self._observed_alerts()
+        return self.episodes.log
+
+    def _observed_alerts(self) -> dict[str, Alert]:
+        """The open alerts, after their episodes have been updated."""
+        alerts, recording = self._open_alerts(), self.episodes.recording
+        recording.node = self.replication.node
+        recording.observe(alerts, self._memory.well, self._controller.state.instances, self._controller.now().wall)
+        self.episodes.changed()
+        return alerts
+
+    def _record_delivery(self, destination: str, notices: Sequence[Notice]) -> None:
+        self.episodes.recording.record_delivery(destination, notices, self._controller.now().wall)
+        self.episodes.changed()
 
     def is_recovering(self, id: str) -> bool:
         """Whether an alert's problem has ended, so that it will be resolved after `alerts.after`."""
@@ -77,6 +122,7 @@ class AlertWatch:
     async def run(self) -> None:
         """Run until cancelled."""
         await self._controller.first_turn_done.wait()
+        await self.episodes.loaded.wait()
         while True:
             started_at = time.monotonic()
             wait_s = await self._check()
@@ -95,7 +141,7 @@ class AlertWatch:
         if state.shutting_down or (spec is None and not self._notifier.has_destinations):
             return None
         conditions = {condition.id: condition for condition in self._controller.conditions.all()}
-        problems, alerts = self._problems(state, conditions), self._open_alerts()
+        problems, alerts = self._problems(state, conditions), self._observed_alerts()
         controls, node = state.alert_controls, self.replication.node
         retired_at = {item.key: item.at for item in sorted(controls.retirements.values(), key=lambda item: item.at)}
         self._note_outlasted(state, alerts, retired_at)
@@ -131,11 +177,11 @@ class AlertWatch:
         findings = Findings(problems.values(), resolved, active, expired)
         if (seen := judge(alerts, findings, self._memory, settings, now)) is not None:
             self._report(replace(seen, at=now.wall), alerts)
-            alerts = self._open_alerts()
+        alerts = self._observed_alerts()
         self._release_rules(state)
         uptime_s = now.steady - self._started.steady
         restored = unconfirmed(alerts, self._started.wall, uptime_s)
-        doubtful = restored.union(resolved)
+        doubtful = restored | held_back(alerts, resolved, now.wall)
         delays = (
             self._notifier.update(
                 alerts, lambda alert: resolution(alert.problem.about, alert), doubtful, standby.unavailable
@@ -152,7 +198,7 @@ class AlertWatch:
         secondary = consequences(state, conditions.values())
         problems = {id: _problem(item) for id, item in conditions.items() if not item.pending and id not in secondary}
         problems |= {item.id: _problem(item) for item in self._controller.conditions.grouped()}
-        return with_members(problems, state, self.details, self.replication.floods)
+        return with_members(problems, state, self.details, self.replication.floods, self._unit_data.devices.labels_of)
 
     def _note_outlasted(self, state: State, alerts: dict[str, Alert], retired_at: dict[str, float]) -> None:
         self._outlasted = {id: at for id, at in self._outlasted.items() if id in alerts}
@@ -175,6 +221,10 @@ class AlertWatch:
         changes |= {alert.problem.about: alert for alert in seen.raised}
         changes |= {problem.about: alerts[problem.about].repeated(problem, seen.at) for problem in seen.repeated}
         changes |= {item.problem.about: alerts[item.problem.about].changed(item, seen.at) for item in seen.changed}
+        changes |= {problem.about: alerts[problem.about].recurred(problem, seen.at) for problem in seen.recurred}
+        changes |= {id: alerts[id].retold(seen.at) for id in seen.retold}
+        if seen.recurred or seen.retold:  # the next step must not wait for the commit
+            self._changed.set()
         self._uncommitted |= {id: (self._controller.next_turn, alert) for id, alert in changes.items()}
         self._controller.report(seen)
 
@@ -184,6 +234,10 @@ class AlertWatch:
         self._uncommitted = {id: change for id, change in self._uncommitted.items() if change[0] > done}
         alerts = {**self._controller.state.alerts, **{id: alert for id, (_, alert) in self._uncommitted.items()}}
         return {id: alert for id, alert in alerts.items() if alert is not None}
+
+
+def _occurrences(alarms: dict[str, AlarmDetail]) -> dict[str, object]:
+    return {key: detail.occurrence for key, detail in alarms.items()}
 
 
 def _problem(condition: Condition) -> Problem:
@@ -203,6 +257,7 @@ def _problem(condition: Condition) -> Problem:
         group=condition.group,
         labels=condition.labels,
         devices=condition.devices,
+        occurrence=condition.occurrence,
     )
 
 

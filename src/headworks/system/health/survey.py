@@ -147,7 +147,7 @@ class ConditionSurvey:
         of_stages = self._stages.examine(state, targets, snapshot.now)
         registry.set("stage targets", with_devices(devices, of_stages), limit=SUBJECTS_MAX)
         registry.set("devices", device_conditions(devices, state.alerts), limit=SUBJECTS_MAX)
-        registry.set("rules", rules.rule_conditions(state, targets), limit=SUBJECTS_MAX)
+        registry.set("rules", rules.rule_conditions(state, targets, devices.labels_of), limit=SUBJECTS_MAX)
         registry.set("own processes", _own_conditions(snapshot))
         registry.set("nodes", nodes.cluster_conditions(context.nodes), limit=SUBJECTS_MAX)
         registry.set("bound services", nodes.binding_conditions(context.nodes, state))

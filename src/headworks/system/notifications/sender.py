@@ -84,6 +84,8 @@ class Sender(NamedTuple):
 
     def _page(self, pager: PagerDestination, notice: Notice) -> None:
         """A member of a flood gets its own incident, because an addition to an open one pages nobody."""
+        if notice.is_recurrence:  # and so does a further violation
+            self._page(pager, replace(notice, kind="AlertSolved"))
         alert = replace(notice.alert, problem=replace(notice.alert.problem, group=""))
         message = self._compose([replace(notice, alert=alert)])
         key = incident_key(self.origin, _cluster_wide_id(notice, self.node))

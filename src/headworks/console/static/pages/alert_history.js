@@ -1,26 +1,124 @@
-// Past alerts, and a ranking of the most frequent ones.
+// The episodes of any period, and the most frequent alerts on a time axis.
 
-import { alertLink, alertTabs, episodeList, incomplete } from "../alerts.js";
+import { report } from "../actions.js";
+import { alertTabs } from "../alerts.js";
 import { now } from "../connection.js";
-import { chips, command, count, h, head, many, nothing, panel, searchField, short, span } from "../parts.js";
+import { saveCsv } from "../csv.js";
+import { episodeList, lanes } from "../episodes.js";
+import { chips, command, count, h, head, many, nothing, pager, panel, searchField, short, when } from "../parts.js";
 import { escapeGlob } from "../thresholds.js";
+import { timeField } from "../times.js";
 
-const PERIODS = { 43200: "12 h", 86400: "24 h", 604800: "7 d", 2592000: "30 d" };
-const EPISODES = 100;
+/** @type {Record<string, string>} */
+const PERIODS = { 43200: "12 h", 86400: "24 h", 604800: "7 d", 2592000: "30 d", between: "Between …" };
+const SEVERITIES = { all: "All", critical: "Critical" };
+const DAY_S = 86400;
+const LISTED = 50; // per page
+const DRAWN = 1000; // in the lanes
 
-const rank = (entry, most) => h("li", { "data-key": entry.about }, h("a", { href: alertLink(entry.about) }, entry.rule ? [entry.rule, entry.key && ` on ${entry.key}`] : short(entry.about)),
-  h("span", { class: "soft num" }, `${many(entry.count, "time")}, ${span(entry.total_s)}`), h("div", { class: "meter" }, h("i", { style: { width: `${100 * entry.count / most}%` } })));
+/**
+ * @typedef {import("../view.js").View & { query: Record<string, string> }} View
+ * @typedef {{ choice: string, since: number, until: number }} Period
+ */
 
+/** @param {Record<string, string>} query */
+function periodOf(query) {
+  const choice = Object.hasOwn(PERIODS, query.period) ? query.period : String(DAY_S);
+  if (choice !== "between") return { choice, since: Math.floor(now() - Number(choice)), until: Math.ceil(now()) };
+  const end = Number(query.until) || Math.ceil(now());
+  const [since, until] = [Number(query.since) || end - DAY_S, end].map((at) => Math.max(0, at)).sort((a, b) => a - b);
+  return { choice, since, until };
+}
+
+/**
+ * Words such as `line=2` select labels, and the rest of the search is part of a device or an ID.
+ * @param {Record<string, string>} query
+ * @param {Period} period
+ */
+function filtersOf({ filter = "", about, severity }, { choice, since, until }) {
+  const filters = new URLSearchParams({ since: String(since) });
+  if (choice === "between") filters.set("until", String(until));
+  if (severity === "critical") filters.set("severity", severity);
+  const words = filter.split(" ");
+  const labels = words.filter((word) => /^[\w.-]+!?=[^=]+$/.test(word));
+  for (const label of labels) filters.append("label", label);
+  const text = words.filter((word) => !labels.includes(word)).join(" ");
+  if (about || text) filters.set("pattern", about ? escapeGlob(about) : `*${escapeGlob(text)}*`);
+  return filters;
+}
+
+/**
+ * @param {View} view
+ * @param {Period} period
+ */
+function controls(view, period) {
+  const choose = (/** @type {string} */ name) => (/** @type {unknown} */ value) => {
+    view.set({ [name]: value ?? "", offset: "" });
+    view.draw();
+  };
+  const { about, severity = "all" } = view.query;
+  const times = () => [
+    timeField("From", period.since, choose("since")),
+    timeField("To", period.until, choose("until")),
+  ];
+  return h(
+    "div",
+    { class: "tools history-tools", "data-key": "controls" },
+    about
+      ? h(
+          "button",
+          { type: "button", title: "Show all alerts", onclick: () => choose("about")("") },
+          `${short(about)} ×`,
+        )
+      : searchField(view, "Filter the history", "Device, rule or line=2"),
+    chips("Severity", SEVERITIES, severity, choose("severity")),
+    chips("Period", PERIODS, period.choice, choose("period")),
+    period.choice === "between" && view.keep("times", () => h("div", { class: "tools" }, times())),
+  );
+}
+
+/**
+ * @param {View} view
+ * @param {URLSearchParams} filters
+ */
+function exportButton(view, filters) {
+  async function save() {
+    const { columns, rows } = await view.get(`v1/alerts/history/table?${filters}`);
+    saveCsv("alert-history", [columns, ...rows]);
+    return `Exported ${many(rows.length, "episode")}`;
+  }
+  return h("button", { type: "button", class: "small", onclick: () => report("Export", save) }, "Download CSV");
+}
+
+/** @param {View} view */
 export async function page(view) {
   view.refresh({ every_s: 30 });
-  const { filter } = view.query, period = Object.hasOwn(PERIODS, view.query.period) ? view.query.period : "86400";
-  const response = await view.get(`v1/alerts/history?${new URLSearchParams({ since: Math.floor(now() - period), limit: EPISODES, ...(filter && { pattern: `*${escapeGlob(filter)}*` }) })}`);
-  const { episodes, ranking, total, more } = response;
-  return [head("Alert history", `${more ? "At least " : ""}${many(total, "alert")} in the last ${PERIODS[period]}.`, alertTabs("history")),
-    h("div", { class: "tools" }, searchField(view, "Filter the history", "Search"), chips("Period", PERIODS, period, (chosen) => { view.set({ period: chosen }); view.draw(); })),
-    incomplete(response),
-    episodes.length ? h("div", { class: "two" },
-      panel(total > episodes.length ? `The newest ${count(episodes.length)}` : "Newest first", command("hw alert history"), episodeList(episodes)),
-      panel("Most frequent", null, h("ol", { class: "list ranking", "aria-label": "Most frequent" }, ranking.map((entry) => rank(entry, ranking[0].count)))))
-      : h("section", { class: "panel" }, nothing("No alerts in this period."))];
+  const period = periodOf(view.query);
+  const filters = filtersOf(view.query, period);
+  const offset = Math.max(0, Number(view.query.offset) || 0);
+  const { episodes, ranking, total, more, unreachable } = await view.get(`v1/alerts/history?${filters}&limit=${DRAWN}`);
+  let listed = episodes.slice(offset, offset + LISTED);
+  if (offset + LISTED > DRAWN) {
+    listed = (await view.get(`v1/alerts/history?${filters}&offset=${offset}&limit=${LISTED}`)).episodes;
+  }
+  const during =
+    period.choice === "between"
+      ? `from ${when(period.since)} to ${when(period.until)}`
+      : `in the last ${PERIODS[period.choice]}`;
+  const lost = unreachable.map((/** @type {{ node: string }} */ { node }) => node).join(", ");
+  const top = [
+    head("Alert history", `${more ? "At least " : ""}${many(total, "episode")} ${during}.`, alertTabs("history")),
+    controls(view, period),
+    lost && h("p", { class: "warn" }, `The latest episodes of these nodes may be missing: ${lost}.`),
+  ].filter(Boolean);
+  if (!total) return [...top, h("section", { class: "panel" }, nothing("No alerts in this period."))];
+  const linkOf = (/** @type {{ about: string }} */ { about }) =>
+    `#/history?${new URLSearchParams({ ...view.query, about, filter: "", offset: "" })}`;
+  const partial = total > DRAWN && h("span", { class: "soft small" }, `Bars show the newest ${count(DRAWN)} episodes.`);
+  const tools = h("div", { class: "tools" }, command("hw alert history"), exportButton(view, filters));
+  return [
+    ...top,
+    panel("Most frequent", partial, lanes(ranking, episodes, period, linkOf)),
+    panel("Newest first", tools, episodeList(listed), pager(view, offset, LISTED, total)),
+  ];
 }

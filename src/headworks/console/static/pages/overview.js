@@ -110,6 +110,14 @@ function alertsPanel(view, { alerts, counts, offset, total }, query) {
     alerts.length ? alerts.map((alert) => alertRow(alert, { trend: trends.of(alert), isCompact, done })) : none, pager(view, offset, ALERTS, total));
 }
 
+function endedPanel(view, { ended = [], ended_total: total }, query) {
+  const done = () => view.draw();
+  return ended.length > 0 && h("section", { class: "panel", "aria-label": "Ended alarms", "data-key": "ended" },
+    h("header", {}, h("h2", {}, "Ended, but not acknowledged"), total > 1 && acknowledgeAll(async () => (await loadAlerts(query)).ended, done, "Acknowledge these")),
+    ended.map((alert) => alertRow(alert, { isCompact: true, done })),
+    total > ended.length && h("footer", {}, h("a", { href: "#/history" }, `${count(total - ended.length)} more in the history`)));
+}
+
 export async function page(view) {
   view.refresh({ units: true, events: true, every_s: 4 }); // shows a machine fault within 5 s
   const query = { filter: view.query.filter ?? "", show: Object.hasOwn(SHOWN, view.query.show) ? view.query.show : "all" };
@@ -129,6 +137,7 @@ export async function page(view) {
     inactive.length > 0 && h("p", { class: "warn", "data-key": "inactive rules" }, h("a", { href: linkTo(inactive[0].unit) }, inactiveText(inactive[0])),
       inactive.length > 1 && ` The same applies to ${many(inactive.length - 1, "other rule")}.`),
     alertsPanel(view, listing, query),
+    endedPanel(view, listing, query),
     lost.length + late.length > 0 && h("section", { class: "panel", "aria-label": "Platform problems" },
       lost.map((node) => h("article", { class: "problem", "data-key": `@${node.name}` }, h("p", { class: "cause bad" }, `Node ${node.name} is unreachable`, lastSeen(node)),
         h("p", {}, `${node.lost}. Its units may still be running.`), command("hw node ls"))),

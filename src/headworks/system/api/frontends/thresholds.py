@@ -8,9 +8,17 @@ import msgspec
 
 from headworks.model.merged_response import MergedResponse
 from headworks.model.thresholds import Threshold, fields_in, thresholds_in
+from headworks.records.sql.predicates import Predicate, bare_field
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.health.sources.rules import is_evaluating
+
+
+class LimitField(msgspec.Struct, frozen=True):
+    """A rule compares `field` with the field `limit`, so that each device has a limit of its own."""
+
+    field: str
+    limit: str
 
 
 class RuleThresholds(msgspec.Struct, frozen=True):
@@ -23,6 +31,8 @@ class RuleThresholds(msgspec.Struct, frozen=True):
     fields: list[str]
     thresholds: list[Threshold]
     evaluating: bool
+    limit_fields: list[LimitField] = []
+    labels: tuple[str, ...] = ()
 
 
 class Thresholds(MergedResponse, frozen=True):
@@ -42,6 +52,11 @@ class Thresholds(MergedResponse, frozen=True):
         return cls([rule for response in relevant for rule in response.rules], own_topics)
 
 
+def _limit_fields(condition: str) -> list[LimitField]:
+    pairs = ((bare_field(item.reading), bare_field(item.limit)) for item in Predicate(condition).comparisons)
+    return [LimitField(field, limit) for field, limit in pairs if field and limit]
+
+
 @endpoint("GET", "/v1/thresholds", role="viewer", anywhere=True)
 async def thresholds(context: ApiContext, http: Http) -> Thresholds:
     """List the fields and thresholds of the alert rules."""
@@ -55,6 +70,8 @@ async def thresholds(context: ApiContext, http: Http) -> Thresholds:
             fields_in(rule.when),
             thresholds_in(rule.when),
             is_evaluating(targets, name),
+            _limit_fields(rule.when),
+            rule.labels,
         )
         for name, unit in (spec.units.items() if spec is not None else ())
         if unit.stage is not None and (rule := unit.stage.rule) is not None and rule.notifies

@@ -44,6 +44,7 @@ DESCRIPTIONS = {
     "PUT /v1/nodes/topics": Description("node topics", "", "use"),
     "DELETE /v1/nodes/{name}": Description("node rm", "", "force"),
     "PUT /v1/nodes/{name}/labels": Description("node label", "", "labels"),
+    "POST /v1/episodes/{id}/notes": Description("alert note", "", "note"),
     "POST /v1/pushes": Description("send", "targets", "kind"),
     "PUT /v1/replicated/{name}": Description("service change", "", "revision"),
     "POST /v1/requests": Description("request", "targets app", "labels node"),

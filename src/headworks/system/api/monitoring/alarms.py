@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from headworks.core.episodes.recording import RuleSource
 from headworks.errors import Refused
 from headworks.model.alert_controls import (
     AlertControlsChanged,
@@ -21,7 +22,10 @@ async def report_alarms(context: ApiContext, http: Http) -> KeysToRetire:
         raise Refused("cannot accept alarms from a unit that is not an alert rule")
     report = await body_of(http, AlarmReport)
     context.alerts.record_details(name, report.alarms)
+    source = RuleSource(unit.stage.rule, unit.stage.source, context.alerts.replication.scope)
+    is_stored = await context.alerts.record_violations(source, report.violations if source.rule.notifies else ())
     if report.retired:
         await context.alerts.replication.commit([AlertControlsChanged(applied={name: report.retired})])
     controls = context.controller.state.alert_controls
-    return KeysToRetire({id: (key, controls.retirements[id].at) for id, key in controls.retiring(name).items()})
+    keys = {id: (key, controls.retirements[id].at) for id, key in controls.retiring(name).items()}
+    return KeysToRetire(keys, is_stored)

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from headworks import names
 from headworks.core.alerts import complete_groups
 from headworks.core.cluster.alert_exchange import AlertExchange
+from headworks.core.episodes.log import EpisodeLog
 from headworks.errors import Error, NotFound, Refused
 from headworks.foundation.redact import MARK
 from headworks.model.alert_controls import NOTE_CHARS_MAX, silences_in
@@ -25,8 +26,10 @@ from headworks.model.alert_rules import AlarmDetail, rule_unit, split_alarm_id
 from headworks.model.alerts import Alert, AlertAcknowledged
 from headworks.model.merged_response import Unreachable, with_node_suffix
 from headworks.model.state import State
-from headworks.names import on_node, short, split_node, unit_of
+from headworks.names import on_node, short, short_names, split_node, unit_of
 from headworks.system.alerts import replication
+from headworks.system.alerts.ended import acknowledge_ended, ended_alarms
+from headworks.system.alerts.redaction import without_secrets
 from headworks.system.alerts.shapes import (
     AlarmReading,
     AlertCounts,
@@ -54,11 +57,15 @@ Shape = TypeVar("Shape")
 
 
 class Alerts(msgspec.Struct, frozen=True):
-    """Response of GET /v1/alerts: oldest first, or most urgent first with `all`. `counts` ignores the filters."""
+    """Response of GET /v1/alerts: oldest first, or most urgent first with `all`. `counts` ignores the filters.
+
+    `ended`: the alarms that have ended without an acknowledgement.
+    """
 
     alerts: list[AlertShape]
     counts: AlertCounts | msgspec.UnsetType = msgspec.UNSET
     unreachable: list[Unreachable] | msgspec.UnsetType = msgspec.UNSET
+    ended: list[AlertShape] = []
     schema: str = "hw.alerts/1"
 
 
@@ -93,6 +100,7 @@ async def alerts(context: ApiContext, http: Http) -> Alerts:
 
     `all` includes the other nodes, and each key of a flood instead of the alert that they share.
     """
+    log = await context.alerts.current_episodes()
     stored, is_all = context.controller.state.alerts, is_set(http, "all")
     limit = int(number(http, "limit", LISTED_MAX, LISTED_MAX))
     hidden = set(complete_groups(stored)) if is_all else {id for id, alert in stored.items() if alert.problem.group}
@@ -106,7 +114,14 @@ async def alerts(context: ApiContext, http: Http) -> Alerts:
         return await redacted(context, Alerts(shapes))
     response = await _with_other_nodes(context, shapes) if is_all else Alerts(shapes)
     subject = await original_id(context, local_id(context, http.query_params.get("about", "")))
-    return replace(response, alerts=[alert for alert in response.alerts if subject in ("", alert.about)][:limit])
+    if is_all:
+        context.alerts.episode_replication.refresh_soon()
+    ended = ended_alarms(log, {*stored, *(alert.about for alert in response.alerts)}, of_all_nodes=is_all)
+
+    def selection(shapes: list[AlertShape]) -> list[AlertShape]:
+        return [alert for alert in shapes if subject in ("", alert.about)][:limit]
+
+    return replace(response, alerts=selection(response.alerts), ended=selection(ended))
 
 
 async def _with_other_nodes(context: ApiContext, own: list[AlertShape]) -> Alerts:
@@ -126,7 +141,15 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
     by, note = await author_and_note(http, body.by, body.note)
     subject = await original_id(context, local_id(context, http.path_params["about"]))
     name, node = split_node(subject)
-    if not node and split_alarm_id(name)[0] and name not in context.controller.state.alerts:
+    log = await context.alerts.current_episodes()
+    awaiting = [
+        episode.about
+        for episode, _ in log.ended_unacknowledged()
+        if subject in (episode.about, short_names(episode.about))
+    ]
+    if awaiting:
+        subject = awaiting[0]
+    elif not node and split_alarm_id(name)[0] and name not in context.controller.state.alerts:
         subject = await _alarm_on_other_node(context, name)
     elif node not in context.nodes.peers.managed:
         subject = _resolve_subject(context.controller.state, subject)
@@ -156,7 +179,18 @@ async def acknowledge_ids(context: ApiContext, request: Acknowledgements) -> Ack
     )
     stored = filter(None, map(context.controller.state.alerts.get, request.alerts))
     shapes = {alert.about: alert for alert in (*_current_shapes(context, stored), *await _forward(context, request))}
+    log, now = await context.alerts.current_episodes(), context.clock.now().wall
+    if not request.release and (
+        ended := acknowledge_ended(log, _without_own_alert(context, selected), request.by, request.note, now)
+    ):
+        await context.alerts.episodes.commit()
+        shapes = {alert.about: alert for alert in ended} | shapes
     return Acknowledged(list(shapes.values()), [id for id in request.alerts if id not in shapes])
+
+
+def _without_own_alert(context: ApiContext, ids: Iterable[str]) -> list[str]:
+    """The episodes of this node's open alerts follow those alerts."""
+    return [id for id in ids if split_node(id)[1] or id not in context.controller.state.alerts]
 
 
 async def _forward(context: ApiContext, request: Acknowledgements) -> list[AlertShape]:
@@ -183,14 +217,7 @@ async def author_and_note(http: Http, by: str, note: str) -> tuple[str, str]:
 
 async def redacted(context: ApiContext, response: Shape) -> Shape:
     """Remove this node's secrets from a response to another node. IDs stay, since nodes match their copies by them."""
-
-    def redact() -> Shape:
-        redactor = context.secrets.redactor()
-        if not redactor.has_known(msgspec.json.encode(response).decode()):
-            return response
-        return msgspec.convert(redactor.cleaned(msgspec.to_builtins(response), keeps_ids=True), type(response))
-
-    return await asyncio.to_thread(redact)
+    return await without_secrets(context.secrets, response)
 
 
 def unreachable_nodes(context: ApiContext, errors: Mapping[str, Error]) -> list[Unreachable]:
@@ -216,12 +243,25 @@ def _current_shapes(context: ApiContext, stored: Iterable[Alert]) -> list[AlertS
         status = "recovering" if context.alerts.is_recovering(alert.about) else "active"
         silence = silences.find(alert.about, by_id[alert.about].problem)
         shapes[index] = replace(
-            alert,
+            _with_episode(alert, by_id[alert.about], context.alerts.episodes.log),
             state="stale" if is_stopped or is_unknown(context.nodes, alert.about) else status,
             silence=silence_shape(silence, now) if silence else None,
             reading=readings.get(alert.about),
         )
     return shapes
+
+
+def _with_episode(shown: AlertShape, alert: Alert, log: EpisodeLog) -> AlertShape:
+    if (occurrence := alert.problem.occurrence) is not None:
+        run = log.run_until(shown.about, occurrence.serial)
+    else:
+        run = [latest] if (latest := log.latest(shown.about)) and latest.resolved_at is None else []
+    if not run:
+        return shown
+    episode = run[0]
+    return replace(
+        shown, episode=episode.id, headline=episode.headline, occurrences=len(run), resolved_at=episode.resolved_at
+    )
 
 
 def _readings(context: ApiContext, shapes: Sequence[AlertShape]) -> dict[str, AlarmReading]:
@@ -235,8 +275,9 @@ def _readings(context: ApiContext, shapes: Sequence[AlertShape]) -> dict[str, Al
             if alert.rule == name and not alert.node:
                 detail = details.get(alert.key, AlarmDetail(""))
                 key = detail.record_key or (None if rule.by else alert.key or None)
+                health = context.unit_data.devices.state_of(unit.stage.source, key)
                 readings[alert.about] = AlarmReading(
-                    unit.stage.source, key, rule.by, *threshold, detail.value, detail.at
+                    unit.stage.source, key, rule.by, *threshold, detail.value, detail.at, health.state if health else ""
                 )
     return readings
 
@@ -256,7 +297,8 @@ async def original_id(context: ApiContext, id: str) -> str:
     if MARK not in unquote(id):
         return id
     redactor = await asyncio.to_thread(context.secrets.redactor)
-    matches = [other for other in context.controller.state.alerts if redactor.identifier(other) == id]
+    ended = (episode.about for episode, _ in context.alerts.episodes.log.ended_unacknowledged())
+    matches = [other for other in {*context.controller.state.alerts, *ended} if redactor.identifier(other) == id]
     if len(matches) > 1:
         raise Refused(
             f"cannot choose among {len(matches)} alarms with a redacted key", hint="run `hw alert ls` on the server"
@@ -268,7 +310,9 @@ async def _alarm_on_other_node(context: ApiContext, id: str) -> str:
     """Complete the ID of an alarm with the node on which it is open."""
     remote = (await _with_other_nodes(context, [])).alerts
     known = {*context.controller.state.alerts, *(alert.about for alert in remote)}
+    ended = (episode.about for episode, _ in context.alerts.episodes.log.ended_unacknowledged())
     matches = sorted(subject for subject in known if split_node(subject)[0] == id)
+    matches = matches or sorted(subject for subject in ended if split_node(subject)[0] == id)
     if len(matches) > 1:
         raise Refused(f"cannot choose among the alerts for {id}", hint=f"name one of: {', '.join(matches)}")
     if not matches:

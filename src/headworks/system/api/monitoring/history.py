@@ -1,4 +1,4 @@
-"""The history of alerts, which is derived from the events of each node."""
+"""The history of alerts. A server has the episodes of all nodes, and updates them before it responds."""
 
 from __future__ import annotations
 
@@ -9,36 +9,35 @@ from math import inf
 
 import msgspec
 
-from headworks.core.alert_history import (
-    EPISODE_EVENTS,
-    AlertEpisode,
-    AlertFrequency,
-    episodes_of,
-    most_frequent,
-    rank,
-)
+from headworks.core.episodes.history import AlertEpisode, AlertFrequency, episode_shape, most_frequent, rank
+from headworks.core.episodes.log import EPISODES_MAX
+from headworks.core.episodes.table import COLUMNS, Cell, row_of
+from headworks.errors import Refused, Unavailable
 from headworks.foundation.redact import Redactor
 from headworks.model.alert_controls import PATTERN_CHARS_MAX, matches_alert
-from headworks.model.alert_rules import split_alarm_id
-from headworks.model.events import HistoryEvent
+from headworks.model.episodes import Episode
 from headworks.model.merged_response import Unreachable, with_node_suffix
-from headworks.names import on_node, split_node
+from headworks.model.selection import fits_labels, read_label
+from headworks.names import on_node
+from headworks.system.alerts.redaction import visible_episode
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.forwarding.other_nodes import query_nodes
 from headworks.system.api.monitoring.alerts import redacted, unreachable_nodes
 from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import calling_node, number
-from headworks.system.journals.history import LOOK_BACK_MAX
 
 PATH = "/v1/alerts/history"
 PERIOD_S = 7 * 86400.0
 LIMIT = 100
-EPISODES_MAX = 10_000
+OLDER_NODE_LIMIT = 10_000
+SELECTORS_MAX = 20
+FILTERS = ("pattern", "label", "severity", "redacted")
+NUMBERS = ("since", "until", "limit", "offset")
 
 
 class AlertHistory(msgspec.Struct):
-    """Response of GET /v1/alerts/history: the newest of `total` episodes. `more`: older events were not searched."""
+    """Response of GET /v1/alerts/history: the newest of `total` episodes. `more`: some of the period were deleted."""
 
     episodes: list[AlertEpisode]
     ranking: list[AlertFrequency]
@@ -48,64 +47,99 @@ class AlertHistory(msgspec.Struct):
     schema: str = "hw.alerts.history/1"
 
 
-@endpoint("GET", PATH, role="viewer", query=("pattern", "redacted"), numbers=("since", "limit"), nodes=True)
+class AlertTable(msgspec.Struct):
+    """Response of GET /v1/alerts/history/table: the history as the rows of a CSV file."""
+
+    columns: list[str]
+    rows: list[list[Cell]]
+    more: bool
+    unreachable: list[Unreachable]
+    schema: str = "hw.alerts.table/1"
+
+
+@endpoint("GET", PATH, role="viewer", query=FILTERS, numbers=NUMBERS, nodes=True)
 async def alert_history(context: ApiContext, http: Http) -> AlertHistory:
-    """List the past alerts of all nodes, and rank the most frequent ones."""
-    since = number(http, "since", max(0.0, context.clock.now().wall - PERIOD_S), inf)
-    limit = int(number(http, "limit", LIMIT, EPISODES_MAX))
-    pattern = http.query_params.get("pattern", "")[:PATTERN_CHARS_MAX]
+    """List the episodes of all nodes, and rank the most frequent alerts."""
+    return await _history(context, http, LIMIT)
+
+
+@endpoint("GET", f"{PATH}/table", role="viewer", query=FILTERS, numbers=NUMBERS)
+async def alert_table(context: ApiContext, http: Http) -> AlertTable:
+    """Export the episodes of all nodes."""
+    history = await _history(context, http, EPISODES_MAX)
+    rows = await asyncio.to_thread(lambda: list(map(row_of, history.episodes)))
+    return AlertTable(list(COLUMNS), rows, history.more, history.unreachable)
+
+
+def period_of(context: ApiContext, http: Http) -> tuple[float, float]:
+    """The period of a request; by default a week."""
+    until = number(http, "until", inf, inf) if "until" in http.query_params else inf
+    since = number(http, "since", max(0.0, min(until, context.clock.now().wall) - PERIOD_S), inf)
+    if since > until:
+        raise Refused("cannot list the alerts: the period ends before it begins")
+    return since, until
+
+
+async def _history(context: ApiContext, http: Http, default_limit: int) -> AlertHistory:
+    since, until = period_of(context, http)
+    offset = int(number(http, "offset", 0, EPISODES_MAX))
+    end = offset + int(number(http, "limit", default_limit, EPISODES_MAX))
     redactor = await redactor_for(context, http)
-    if calling_node(http):
-        history = await _local_history(context, since, pattern, redactor, lambda event: not event.data.get("shared"))
-        del history.episodes[limit:]
-        return await redacted(context, history)
-    query = [("since", since), ("limit", limit), ("pattern", pattern)]
-    others = await query_nodes(context, PATH, dict.fromkeys(context.nodes.peers.managed, query), AlertHistory)
-    history = await _local_history(
-        context, since, pattern, redactor, lambda event: split_node(event.about)[1] not in others.found
-    )
-    for node, part in others.found.items():
-        for item in (*part.episodes, *part.ranking):
-            item.about = on_node(item.about, node)
-            item.text = with_node_suffix(item.text, node, "")
-            item.node = node
-    parts = [history, *others.found.values()]
-    return AlertHistory(
-        sorted((item for part in parts for item in part.episodes), key=lambda item: -item.since_at)[:limit],
-        most_frequent(item for part in parts for item in part.ranking),
-        sum(part.total for part in parts),
-        any(part.more for part in parts),
-        unreachable_nodes(context, others.missing),
-    )
+    is_selected = _filter(http, redactor, context.alerts.replication.node)
+    log = await context.alerts.current_episodes()
+    is_for_node = calling_node(http) is not None
+    errors = await context.alerts.episode_replication.synchronize([] if is_for_node else context.nodes.peers.managed)
+    known = [item for item in log.episodes.values() if not (is_for_node and (item.node or item.is_shared))]
+    older = [node for node, error in errors.items() if not isinstance(error, Unavailable)]
+    now = context.clock.now().wall
+
+    def select() -> AlertHistory:
+        visible = (visible_episode(item, redactor) for item in known if item.overlaps(since, until))
+        selected = sorted(filter(is_selected, visible), key=lambda item: (-item.since_at, -item.serial))
+        is_pruned = since < log.marks.pruned_at
+        return AlertHistory(list(map(episode_shape, selected[:end])), rank(selected, now), len(selected), is_pruned)
+
+    history = await asyncio.to_thread(select)
+    if older and {"until", "label", "severity"}.isdisjoint(http.query_params):
+        query = [("since", since), ("limit", min(end, OLDER_NODE_LIMIT)), ("pattern", _pattern(http))]
+        for node, part in (await query_nodes(context, PATH, dict.fromkeys(older, query), AlertHistory)).found.items():
+            _add_older_node(history, part, node)
+            del errors[node]
+    history.episodes = history.episodes[offset:end]
+    history.unreachable = unreachable_nodes(context, errors)
+    return await redacted(context, history) if is_for_node else history
 
 
-async def _local_history(
-    context: ApiContext,
-    since: float,
-    pattern: str,
-    redactor: Redactor | None,
-    is_included: Callable[[HistoryEvent], bool],
-) -> AlertHistory:
-    node = context.alerts.replication.node
+def _pattern(http: Http) -> str:
+    return http.query_params.get("pattern", "")[:PATTERN_CHARS_MAX]
 
-    @cache
-    def visible(id: str) -> str:
-        return redactor.identifier(id) if redactor else id
+
+def _filter(http: Http, redactor: Redactor | None, node: str) -> Callable[[Episode], bool]:
+    pattern, selectors = _pattern(http), http.query_params.getlist("label")
+    severity = http.query_params.get("severity", "")
+    if len(selectors) > SELECTORS_MAX:
+        raise Refused(f"cannot select by more than {SELECTORS_MAX} labels")
+    for selector in selectors:
+        read_label(selector)
 
     @cache
     def matches(id: str) -> bool:
-        return not pattern or matches_alert(pattern, visible(id), node)
+        return not pattern or matches_alert(pattern, id, node)
 
-    def is_selected(event: HistoryEvent) -> bool:
-        return event.kind in EPISODE_EVENTS and event.at >= since and is_included(event) and matches(event.about)
+    @cache
+    def fits(labels: tuple[tuple[str, str], ...]) -> bool:
+        return fits_labels(selectors, {name: redactor.known(value) if redactor else value for name, value in labels})
 
-    await context.history.wait_until_readable()
-    entries = await context.history.latest(2 * LOOK_BACK_MAX, is_selected, ["Alert"], since)
-    episodes = await asyncio.to_thread(episodes_of, [entry.note for entry in entries])
-    for episode in episodes:
-        if episode.resolved_at is None and (alert := context.controller.state.alerts.get(episode.about)):
-            episode.severity = alert.problem.severity  # a change has no event
-    for episode in episodes if redactor else ():
-        id = visible(episode.about)
-        episode.about, episode.key, episode.text = id, split_alarm_id(id)[1], episode.text.replace(episode.about, id)
-    return AlertHistory(episodes, rank(episodes, context.clock.now().wall), len(episodes), entries.more)
+    return lambda item: severity in ("", item.severity) and matches(item.about) and fits(tuple(item.labels.items()))
+
+
+def _add_older_node(history: AlertHistory, part: AlertHistory, node: str) -> None:
+    """A node with version 0.4.0 shares no episodes, but responds with its own history."""
+    for item in (*part.episodes, *part.ranking):
+        item.about = on_node(item.about, node)
+        item.text = with_node_suffix(item.text, node, "")
+        item.node = node
+    history.episodes = sorted((*history.episodes, *part.episodes), key=lambda item: -item.since_at)
+    history.ranking = most_frequent((*history.ranking, *part.ranking))
+    history.total += part.total
+    history.more |= part.more

@@ -19,6 +19,7 @@ from headworks.model.conditions import Condition, Kind
 from headworks.model.stages import TargetState
 from headworks.model.state import State, Status
 from headworks.names import short
+from headworks.system.alerts.labels import LabelSource, alarm_labels, no_labels
 from headworks.system.health.sources.stages import StageTargets
 
 __all__ = ["RULE"]
@@ -26,7 +27,7 @@ __all__ = ["RULE"]
 EVIDENCE_S_MAX = 2 * EVIDENCE_S
 
 
-def rule_conditions(state: State, targets: StageTargets) -> Iterator[Condition]:
+def rule_conditions(state: State, targets: StageTargets, labels_of: LabelSource = no_labels) -> Iterator[Condition]:
     """One condition for each listed alarm. They alert at once, because a rule has its own duration."""
     for instance in targets:
         stage = unit.stage if (unit := state.unit(instance)) is not None else None
@@ -37,7 +38,9 @@ def rule_conditions(state: State, targets: StageTargets) -> Iterator[Condition]:
             Condition, command=command, affects=(instance,), final=True, kind=Kind.RULE, severity=stage.rule.severity
         )
         for alarm in alarms.listed[:ALARMS_MAX]:
-            yield condition(alarm_id(name, alarm.key), f"rule {name}: {alarm.text}")
+            id = alarm_id(name, alarm.key)
+            labels = alarm_labels(state, labels_of, id, alarm)
+            yield condition(id, f"rule {name}: {alarm.text}", occurrence=alarm.occurrence, labels=labels)
         if alarms.more:
             text = f"rule {name}: further keys violate it, currently {alarms.more:,}"
             yield condition(others_id(name), text, recurred_at=alarms.newest_at)
@@ -58,7 +61,7 @@ def _last_known_alarms(state: State, targets: StageTargets) -> Iterator[Conditio
             yield Condition(
                 id, problem.text, "this is the last known state, because the rule is not running",
                 f"hw why {short(unit)}", (unit,), final=True, kind=Kind.RULE, since_at=alert.since_at,
-                severity=problem.severity,
+                severity=problem.severity, labels=problem.labels, occurrence=problem.occurrence,
             )  # fmt: skip
 
 
