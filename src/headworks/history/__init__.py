@@ -4,6 +4,8 @@ The Parquet files are the only source of truth, and no other package lists or re
 
 archives.py       finds the archive of a topic or stage
 snapshot.py       the reader: the archive and the topic at one instant
+days.py           sorts its rows day by day; `record_sort.py` sorts records
+coverage.py       the gaps of a history; `topic_coverage.py` has those of the topic
 inferred_gaps.py  notices files that were deleted or moved; `overlap.py` finds their records in the topic
 topic_chunks.py   reads the topic
 files/            the file formats, merging and expiry

@@ -9,7 +9,8 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
-from headworks.connectors.table import ARCHIVE_KINDS, LOCAL_ARCHIVE_KINDS, TARGETS, connectors_of
+from headworks.connectors.archive_groups import archive_of
+from headworks.connectors.table import ARCHIVE_KINDS, LOCAL_ARCHIVE_KINDS, TARGETS, connectors_of, parse_address
 from headworks.errors import NotFound, Refused
 from headworks.extras import install_command, is_installed
 from headworks.foundation.durations import duration
@@ -59,10 +60,7 @@ class ParquetArchive:
             raise Refused(f"cannot read {name}: its target address is invalid", hint=f"hw why {name}")
         self.name, self._target, self._directory = name, targets[0], launch.directory
         self.is_local = self._target.kind in LOCAL_ARCHIVE_KINDS
-        extra = TARGETS[self._target.kind].scheme.extra
-        if extra and not is_installed(extra):
-            message = f"cannot read {self._target.shown}: the extra `{extra}` is not installed"
-            raise Refused(message, hint=install_command(extra))
+        _check_extra(self._target)
         from headworks.history.files.origin import stage_origin
         from headworks.history.files.original_files import file_prefix
 
@@ -102,6 +100,56 @@ class ParquetArchive:
         """The storage, and a function that reads the latest commit of a writer."""
         storage, head_of = resolve_name(TARGETS[self._target.kind].archive)(self._target, self._directory, self._prefix)
         return storage, head_of
+
+
+@contextmanager
+def directory_history(
+    directory: str, group: str, origin: str, cluster: KafkaClient, topic: str
+) -> Iterator[ArchiveSnapshot]:
+    """`ParquetArchive.history` of all time, for a process without the platform's spec. The archive reads as `group`."""
+    storage, head_of = _open_directory(directory, group)
+    from headworks.history.files.row_groups import ANY_TIME
+    from headworks.history.snapshot import ArchiveSnapshot
+
+    with storage.reading():
+        snapshot = ArchiveSnapshot(storage, ANY_TIME, origin)
+        snapshot.list_committed(cluster, topic, head_of)
+        yield snapshot
+
+
+def corrected_periods(directory: str, group: str) -> list[tuple[int, int]]:
+    """The periods of an archive's loads and corrections that have not been undone."""
+    storage, _ = _open_directory(directory, group)
+    from headworks.history.files.journal import read_journal
+
+    with storage.reading():
+        corrections = read_journal(storage).corrections
+    effective = set[int]()
+    for correction in reversed(corrections):
+        if correction.undone_by not in effective:
+            effective.add(correction.number)
+    return [
+        (correction.start_ms, correction.end_ms)
+        for correction in corrections
+        if correction.number in effective and correction.action not in ("undo", "recompute")
+    ]
+
+
+def _open_directory(directory: str, group: str) -> tuple[Storage, Callable[[str], Head]]:
+    archive = archive_of(group)
+    assert archive is not None
+    target = parse_address(f"{archive[1]}:.")._replace(place=directory)
+    _check_extra(target)
+    from headworks.history.files.original_files import file_prefix
+
+    storage, head_of = resolve_name(TARGETS[target.kind].archive)(target, "", file_prefix(group))
+    return storage, head_of
+
+
+def _check_extra(target: Address) -> None:
+    extra = TARGETS[target.kind].scheme.extra
+    if extra and not is_installed(extra):
+        raise Refused(f"cannot read {target.shown}: the extra `{extra}` is not installed", hint=install_command(extra))
 
 
 def _targets(stage: StageSpec, kind: str) -> list[Address]:

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from copy import copy
 from itertools import accumulate
+from typing import NamedTuple
 
 from headworks.history.files.file_index import TIME_MIN, FileIndex, unreadable
 from headworks.history.files.file_names import RECOMPUTED, day_of, day_period, stage_names
@@ -21,6 +23,7 @@ from headworks.history.files.lineage import (
     ends_of,
     lineage_path,
     read_lineage,
+    topic_ids,
     written_rows,
 )
 from headworks.history.files.original_files import Head
@@ -29,6 +32,15 @@ from headworks.history.overlap import GROUP_RECORDS, RECORDS_MAX
 from headworks.history.topic_chunks import OffsetRanges, chunks_in
 from headworks.model.positions import topic_id
 from headworks.streams.client.interface import KafkaClient
+
+
+class Continuity(NamedTuple):
+    """Times before which the sequence of files is irregular (see `Lineage`), or 0."""
+
+    replayed_before_ms: int = 0
+    pruned_before_ms: int = 0
+    recreated_before_ms: int = 0
+    deleted_before_ms: int = 0  # earlier rows may be from offsets that the topic has deleted
 
 
 class ArchiveGaps:
@@ -42,6 +54,8 @@ class ArchiveGaps:
         self._incomplete_days = set[str]()
         self._recomputed = list[tuple[int, int]]()
         self.missing = list[range]()
+        self.pruned_before_ms = 0  # the end of the oldest merged days that are gone
+        self._writers = list[tuple[Lineage, Sequence[StoredFile]]]()  # with their original files
 
     def inspect(
         self, files: Sequence[StoredFile], writers: set[str], writer: str, head: Head, expired_before_ms: int
@@ -52,6 +66,7 @@ class ArchiveGaps:
             own = [file for file in files if file.name.writer == tag]
             lineage = self._inspect_lineage(tag, own)
             originals = [file for file in own if file.name.is_original]
+            self._writers.append((lineage, originals))
             self._inspect_numbers(lineage, originals, head if tag == writer else None)
         if "" in {*writers, writer} and RECOMPUTED not in writers:
             self._inspect_lineage(RECOMPUTED, [])
@@ -86,6 +101,8 @@ class ArchiveGaps:
             self._incomplete_days.add(name.day)
             if any(other_ms <= newest_ms for other_ms in lineage.merged.values()):
                 self.missing.append(day_period(name.day))
+            else:
+                self.pruned_before_ms = max(self.pruned_before_ms, newest_ms + 1)
         return lineage
 
     def _inspect_numbers(self, lineage: Lineage, originals: Sequence[StoredFile], head: Head | None) -> None:
@@ -109,6 +126,35 @@ class ArchiveGaps:
                 0,
                 round(time.time() * 1000),
             )
+
+    def continuity(self, log_starts: Mapping[int, int]) -> Continuity:
+        """Reads the footer of every original file, so a bucket is not examined."""
+        found = [Continuity()]
+        for merged, originals in self._writers if isinstance(self._storage, DirectoryStorage) else ():
+            lineage, deleted_ms = copy(merged), merged.newest_ms
+            for file in (file for file in originals if file.name.number > merged.number):
+                summary = self._index.summary(file)
+                is_deleted = any(self._offset(lineage.ends, number) < start for number, start in log_starts.items())
+                newest_ms = min(summary.newest_ms, file.modified_ns // 10**6) if summary.rows else 0
+                try:
+                    lineage.add(file.name.number, self._storage.footer(file), newest_ms)
+                except (KeyError, ValueError) as error:
+                    raise unreadable(file.name.text, error) from error
+                if is_deleted:
+                    deleted_ms = lineage.newest_ms
+            if topic_ids(lineage.ends) - {self._topic_id}:
+                lineage.recreated_before_ms = lineage.newest_ms + 1
+            found.append(
+                Continuity(
+                    lineage.replayed_before_ms, lineage.pruned_before_ms, lineage.recreated_before_ms, deleted_ms + 1
+                )
+            )
+        return Continuity(*map(max, zip(*found, strict=True)))
+
+    @property
+    def recomputed_until_ms(self) -> int:
+        """The end of the last period that a recompute has replaced, or 0."""
+        return max((end_ms for _, end_ms in self._recomputed), default=0)
 
     def _ends(self, file: StoredFile) -> Ends:
         try:

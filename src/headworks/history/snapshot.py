@@ -6,25 +6,33 @@ offsets on, have each record exactly once, whatever their timestamps.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import groupby
+from pathlib import Path
 
 import pyarrow as pa
 
+from headworks.errors import Corrupt
+from headworks.history.coverage import Coverage, Gap, describe_gaps, joined, without
+from headworks.history.days import Day, days_of
 from headworks.history.files.expiry_mark import expired_before_ms
-from headworks.history.files.file_index import TIME_MIN, FileIndex, Summary, may_have_keys
-from headworks.history.files.file_names import day_of
+from headworks.history.files.file_index import TIME_MAX, TIME_MIN, FileIndex, Summary, may_have_keys
+from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.journal import read_journal
 from headworks.history.files.original_files import Head, file_prefix
+from headworks.history.files.recorded_gaps import RecordedGaps
 from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
 from headworks.history.files.writers import same_writers
-from headworks.history.inferred_gaps import ArchiveGaps
+from headworks.history.inferred_gaps import ArchiveGaps, Continuity
 from headworks.history.overlap import unarchived_ranges
-from headworks.history.topic_chunks import IsMissing, OffsetRanges, offset_ranges
+from headworks.history.topic_chunks import OffsetRanges, TopicPart, offset_ranges
+from headworks.history.topic_coverage import TopicCoverage
 from headworks.model.positions import topic_id
 from headworks.streams.client.dead_letters import Original
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.topic_lookup import id_of
+from headworks.streams.log.record_batch import Record
 
 
 class ArchiveSnapshot:
@@ -32,6 +40,8 @@ class ArchiveSnapshot:
 
     With `origin`, files of another origin are omitted. Rows before `kept_from_ms` may have expired.
     """
+
+    topic: TopicCoverage  # set by `list_committed`
 
     def __init__(self, storage: Storage, period: range, origin: str = "", kept_from_ms: int = TIME_MIN) -> None:
         self._origin, self.kept_from_ms = origin, kept_from_ms
@@ -42,6 +52,7 @@ class ArchiveSnapshot:
         self.journal = read_journal(storage)
         self._evidence = ArchiveGaps(storage, self.index, self.journal.corrected)
         self.writer, self.head = "", Head(0, {}, pa.schema([]))
+        self._recorded_gaps, self._pending_gaps = list[Gap](), list[Gap]()
 
     def list_all(self) -> None:
         """Use the files of all writers."""
@@ -58,6 +69,8 @@ class ArchiveSnapshot:
                 break
         else:  # the stage has not read this topic yet
             self.list_all()
+            self._recorded_gaps = [gap for tag in writers for gap in RecordedGaps.of(head_of(tag).schema).gaps]
+            self._inspect_topic(cluster, topic)
             return
         self._listed = self.storage.list_files()
         self._expired_before_ms = expired_before_ms(self.storage)
@@ -69,6 +82,17 @@ class ArchiveSnapshot:
             and not (file.name.is_original and file.name.writer == writer and file.name.number > head.number)
         ]
         self._evidence.inspect(self.files, own, writer, self.head, self._expired_before_ms)
+        heads = [self.head, *map(head_of, (own & writers) - {writer})]
+        self._recorded_gaps = [gap for commit in heads for gap in RecordedGaps.of(commit.schema).gaps]
+        self._inspect_topic(cluster, topic)
+
+    def _inspect_topic(self, cluster: KafkaClient, topic: str) -> None:
+        """A stopped stage has not recorded its gap yet."""
+        self.topic = TopicCoverage(cluster, topic)
+        reached_ms = RecordedGaps.of(self.head.schema).reached_ms
+        if not reached_ms and self.candidates() and not self.topic.is_recorded:  # written by an older version
+            reached_ms = max(0, self.index.summary(self.candidates()[-1]).oldest_ms)
+        self._pending_gaps = self.topic.passed_over(self.head.positions, self.topic.starts, reached_ms)
 
     @property
     def _missing_days(self) -> list[str]:
@@ -77,7 +101,7 @@ class ArchiveSnapshot:
         unexpired = (part for part in self._evidence.missing if part.start >= kept_from_ms)
         return sorted(day_of(part.start) for part in unexpired if part.start < period.stop and part.stop > period.start)
 
-    def topic_parts(self, cluster: KafkaClient, topic: str) -> list[tuple[OffsetRanges, range, IsMissing | None]]:
+    def topic_parts(self, cluster: KafkaClient, topic: str) -> list[TopicPart]:
         """`topic_ranges`, with the test for the archive's own dead letters that were redriven after its last commit."""
         parts = self.topic_ranges(cluster, topic)
 
@@ -97,6 +121,7 @@ class ArchiveSnapshot:
         """
         period, committed, later = self._period, OffsetRanges(), OffsetRanges()
         ranges = offset_ranges(cluster, topic, period.start)
+        self._inspect_topic(cluster, topic)  # it may have deleted more since the files were listed
         if (oldest_ms := self._oldest_ms()) is None:
             if not self.journal.corrected:
                 return [(ranges, period)]
@@ -147,7 +172,12 @@ class ArchiveSnapshot:
 
     @property
     def warning(self) -> str:
-        """Set if files of the period are omitted or missing. Call `fill_index` and `topic_ranges` first."""
+        """Set if the period has lost records or files. Call `fill_index` and `topic_ranges` first."""
+        losses = [gap for gap in self._losses() if gap.overlaps(self._period)]
+        of_losses = f"the history of {self._origin} has {describe_gaps(losses)}" if losses else ""
+        return "; ".join(filter(None, [of_losses, self._file_warning()]))
+
+    def _file_warning(self) -> str:
         if self._missing_days:
             reason = f"files of {self.storage.prefix} are missing, the first from {self._missing_days[0]}"
         elif self._omitted():
@@ -175,3 +205,80 @@ class ArchiveSnapshot:
         """Whether a file may have rows of the period whose key starts with one of the prefixes."""
         summary = self.index.summary(file)
         return self.has_origin(file) and summary.overlaps(self._period) and may_have_keys(summary.keys, key_prefixes)
+
+    def days(
+        self, period: range, unarchived: Iterable[Record], *, archived: range | None = None, scratch: Path | None = None
+    ) -> Iterator[Day]:
+        """The rows of a period, day by day. `unarchived` is usually `records_in(cluster, topic_parts(…))`.
+
+        `archived` limits the files to a part of the period.
+        """
+        files = list(filter(self.has_origin, self.candidates()))
+        for file in files:
+            if not self.index.summary(file).is_stage_output:
+                raise Corrupt(f"cannot read {file.name.text}: it was not written by a stage", hint="move the file away")
+        archived = period if archived is None else archived
+        return days_of(self.storage, self.index, files, unarchived, period, archived=archived, scratch=scratch)
+
+    # --- coverage, after `list_committed`
+
+    def coverage(self) -> Coverage:
+        """The extent of the whole history."""
+        topic = self.topic
+        return Coverage(
+            self._oldest_ms(), self._archive_from_ms() or None, topic.complete_from_ms or None, topic.is_recorded
+        )
+
+    def gaps(self, period: range) -> list[Gap]:
+        """The gaps that overlap a part of the snapshot's period, oldest first. Expired days are not gaps."""
+        absent = [gap for gap in (*self._recorded_gaps, *self._pending_gaps) if gap.cause == "unarchived"]
+        absent += (Gap(summary.oldest_ms, summary.newest_ms + 1, "omitted") for summary in self._omitted())
+        for part in self._evidence.missing:
+            absent.append(Gap(part.start, part.stop, "missing_files", is_exact=part.stop - part.start == DAY_MS))
+        gaps = [*self._losses(), *self._unfilled(absent)]
+        gaps.append(Gap(self._uncompared.start, self._uncompared.stop, "uncompared"))
+        gaps.append(Gap(0, self._continuity.recreated_before_ms, "recreated"))
+        expired_ms, replayed_ms = self.complete_from_ms(), self._continuity.replayed_before_ms
+        if replayed_ms != -(-self._archive_from_ms() // DAY_MS) * DAY_MS:  # 0.4.0 noted expired days in the same way
+            gaps.append(Gap(0, replayed_ms, "replayed"))
+        return [gap for gap in joined(without(gaps, [(TIME_MIN, expired_ms)])) if gap.overlaps(period)]
+
+    def complete_from_ms(self) -> int:
+        """Earlier records have expired from both the archive and the topic; 0 if none have."""
+        return max((gap.end_ms for gap in self._unfilled([Gap(0, self._archive_from_ms(), "expired")])), default=0)
+
+    def topic_suffices_from_ms(self) -> int:
+        """From this time on, the archive has no row that the topic lacks, and no correction."""
+        changed = (end_ms for _, end_ms in self.journal.changed)
+        return max(self._topic_from_ms(), self._evidence.recomputed_until_ms, *changed)
+
+    def _losses(self) -> list[Gap]:
+        gaps = (*self._recorded_gaps, *self._pending_gaps)
+        return joined(gap for gap in gaps if gap.cause != "unarchived" and gap.end_ms > self._expired_before_ms)
+
+    def _unfilled(self, gaps: Iterable[Gap]) -> list[Gap]:
+        """The parts of the archive's gaps that `topic_ranges` cannot fill."""
+        filled = self._evidence.without_recomputed([range(self._topic_from_ms(), TIME_MAX)])
+        return without(gaps, [(part.start, part.stop) for part in filled])
+
+    @cached_property
+    def _continuity(self) -> Continuity:
+        return self._evidence.continuity(self.topic.starts)
+
+    def _archive_from_ms(self) -> int:
+        """Without an expiry mark, the first remaining file may overlap with those that a user has deleted."""
+        marked_ms = expired_before_ms(self.storage)
+        first_ms = marked_ms if marked_ms > TIME_MIN else self._continuity.pruned_before_ms
+        is_explained = self._evidence.pruned_before_ms <= marked_ms + DAY_MS
+        return max(0, first_ms, 0 if is_explained else self._evidence.pruned_before_ms)
+
+    def _topic_from_ms(self) -> int:
+        """The archive also proves that the topic lacks records: from before a restore, or before it was recreated."""
+        continuity = self._continuity
+        former = (file for file in self.candidates() if file.name.writer != self.writer or not self.head.positions)
+        return max(
+            self.topic.complete_from_ms,
+            continuity.recreated_before_ms,
+            0 if self.topic.is_recorded else continuity.deleted_before_ms,
+            *(summary.newest_ms + 1 for summary in map(self.index.summary, former) if summary.rows),
+        )

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import itemgetter
 from typing import Any
 
@@ -34,6 +34,7 @@ WAIT_MS = 10_000  # for records that are known to exist
 _Piece = tuple[StoredBatch | Record, bytes, int]
 OffsetRanges = dict[TopicPartition, range]
 IsMissing = Callable[[Original], bool]  # whether a history lacks a record that its archive has dead-lettered
+TopicPart = tuple[OffsetRanges, range, IsMissing | None]  # the records at these offsets, with these timestamps
 
 
 class Chunk:
@@ -130,6 +131,13 @@ def chunks_in(cluster: KafkaClient, ranges: OffsetRanges, is_missing: IsMissing 
         previous = span
     if chunk.count:
         yield chunk
+
+
+def records_in(cluster: KafkaClient, parts: Iterable[TopicPart]) -> Iterator[Record]:
+    """Part by part, and partition by partition."""
+    for ranges, times, is_missing in parts:
+        for chunk in chunks_in(cluster, ranges, is_missing):
+            yield from (record for record in chunk.records() if record.timestamp_ms in times)
 
 
 def _pieces(cluster: KafkaClient, ranges: dict[TopicPartition, range]) -> Iterator[tuple[TopicPartition, _Piece]]:

@@ -31,11 +31,13 @@ from headworks.stage.interface import (
     Backlog,
     Batch,
     Ends,
+    Expiring,
     FormerSource,
     Holding,
     Rewirable,
     RolledBack,
     Suspendable,
+    move_position,
 )
 from headworks.stage.transforms.transform import Result, Sql, Transform, Unchanged, lookups_of
 from headworks.streams.log.record_batch import Record
@@ -198,8 +200,7 @@ class Delivery:
         self._report_loss()  # before the position moves past the evidence
         moved = {number: position for number, position in self._positions.items() if known.get(number) != position}
         if moved:  # store them first, so that the target remains the only authority on the position
-            self._target.write([], moved)
-            self._target.flush()
+            move_position(self._target, self._source.name, moved)
 
     def _step(self) -> Sequence[Batch]:
         """Deliver the available records and return their batches."""
@@ -225,7 +226,12 @@ class Delivery:
         self.is_idle = self._can_idle()
         idle_s = min(now - self._active_at, IDLE_S_MAX) if self.is_idle else 0.0
         self._busy_since = now + idle_s
-        batches = self._read_source(max(READ_S, idle_s))
+        try:
+            batches = self._read_source(max(READ_S, idle_s))
+        except Error:
+            with suppress(Error):  # reopening drops the buffer, which may have the only copy of deleted records
+                self._write_expiring()
+            raise
         if batches:
             if self._arrivals is not None:
                 self._arrivals.note(self._source, self._positions, batches)
@@ -305,6 +311,16 @@ class Delivery:
         """Write the buffered records that are due."""
         with self._writing() if self._target.delay_s else nullcontext():
             self._target.tick()
+
+    def _write_expiring(self) -> None:
+        """Write the buffered records early if the source may delete them."""
+        if self._target.delay_s and isinstance(self._source, Expiring):
+            buffered = {
+                number: at for number, at in self._target.written.items() if self._positions.get(number, at) != at
+            }
+            if buffered and self._source.is_expiring(buffered):
+                with self._writing():
+                    self._target.flush()
 
     def _deliver_all(self, batches: Sequence[Batch]) -> None:
         """Deliver the batches, in one transaction if the target supports that and accepts every record."""
@@ -430,6 +446,7 @@ class Delivery:
         now = time.monotonic()
         if at_once or now - self._measured_at > MEASURE_INTERVAL_S:
             self._measured_at = now
+            self._write_expiring()
             self._source.keep(self._target.written)
             self._update_progress(waiting=self._source.backlog(self._target.written))
             self._report_loss()

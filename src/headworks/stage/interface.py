@@ -113,6 +113,14 @@ class Holding(Protocol):
 
 
 @runtime_checkable
+class Expiring(Protocol):
+    """Optional for a source that deletes old records, even if a target has only buffered them."""
+
+    def is_expiring(self, places: Mapping[int, Position]) -> bool:
+        """Whether records after these positions will be deleted soon, or have been."""
+
+
+@runtime_checkable
 class Previewable(Protocol):
     """Optional for a source that is not a topic: support for `hw stage try`."""
 
@@ -148,7 +156,7 @@ class Target(Protocol):
     `written` has the durable position of each partition, and `delay_s` is how long the target buffers records. With
     `takes_several`, one `write` may span partitions. Small writes should wait until the monotonic time
     `throttled_until`. A target may also have a `warning`, like a source, and a `records_max` that limits the source
-    records per write.
+    records per write. For `note_move`, see `move_position`.
     """
 
     written: dict[int, Position]
@@ -174,6 +182,14 @@ class Target(Protocol):
 
     def close(self) -> None:
         """Disconnect. `open` connects again."""
+
+
+def move_position(target: Target, source: str, places: Mapping[int, Position]) -> None:
+    """Store positions that were not reached by reading. An archive records the gap together with them."""
+    if note_move := getattr(target, "note_move", None):
+        note_move(source, places)
+    target.write([], places)
+    target.flush()
 
 
 class Decoder(Protocol):

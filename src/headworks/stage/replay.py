@@ -20,7 +20,7 @@ from headworks.model.positions import Position
 from headworks.model.stage_home import StageHome
 from headworks.model.stages import StageSpec
 from headworks.stage.assemble import routes_of, source_of, target_of
-from headworks.stage.interface import Rewirable, Source
+from headworks.stage.interface import Rewirable, Source, move_position
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.route import Route
 from headworks.stage.windowing.window_grid import grid_of
@@ -97,8 +97,7 @@ def _move(route: Route, request: Replay) -> Outcome:
             before = dict(target.open(source.name, partitions))
         after, notice = _aligned(route, request, requested, before)
         if after and not request.is_dry_run:
-            target.write([], after)
-            target.flush()
+            move_position(target, source.name, after)
             source.keep(after)
     old, new = ({number: position.offset for number, position in side.items()} for side in (before, after or before))
     moves = [Move(route.target.shown, number, old.get(number), new.get(number)) for number in partitions]

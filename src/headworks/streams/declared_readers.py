@@ -30,6 +30,7 @@ class DeclaredStage(msgspec.Struct, frozen=True):
     targets: int
     groups: tuple[str, ...] = ()  # as reported by a run; until then, the groups of former targets count too
     digest: str = ""  # of the targets that `groups` belong to
+    is_archive: bool = False  # a target buffers records for Parquet files
 
 
 class DeclaredReaders(msgspec.Struct, frozen=True):

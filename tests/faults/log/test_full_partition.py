@@ -37,3 +37,4 @@ def test_emptying_frees_the_space_or_fails(tmp_path: Path, kind: str) -> None:
         with Log.open(home) as log:
             partition = log.partition("buffer")
             assert (partition.log_start, partition.end, partition.damage) == (end, end, {})
+            assert [span.records for span in partition.deleted.before(end)] == [end]

@@ -3,129 +3,23 @@
 from __future__ import annotations
 
 import json
-import sqlite3
-import time
-import uuid
-from contextlib import closing, contextmanager
 from pathlib import Path
 
 import psycopg
-import pyarrow.parquet as pq
 import pytest
-from msgspec.structs import replace
 
-from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.errors import Conflict, Corrupt, Refused, Unavailable
-from headworks.history.files.storage import DirectoryStorage
-from headworks.model.stages import StageSpec
-from headworks.operations.recompute.chain import Chain, Member, Order, Superseded
-from headworks.operations.recompute.plan import plan_of
-from headworks.operations.recompute.processes import with_spools
+from headworks.operations.recompute.chain import Superseded
 from headworks.stage.databases import table_retention
 from headworks.stage.recompute import archive_range, steps, table_range
-from headworks.stage.recompute.messages import Archive
+from headworks.stage.recompute.messages import ColumnSum
 from headworks.stage.recompute.ranges import TimeRange
 from headworks.streams.client.connect import connect
 from headworks.streams.client.dead_letters import redriven
 from headworks.streams.log.record_batch import Record
 from support.postgresql import postgresql
-from support.routes import route
-from support.stages import catch_up, consume, stages_by_hand
-from support.waiting import wait_for
-
-MINUTE_MS = 60_000
-START_MS = (int(time.time()) // 86_400 - 2) * 86_400_000
-TABLE, FILES = "sqlite:out.db?table=results", "parquet:files/"
-SAME, TENFOLD, SUM = "select n from records", "select n * 10 as n from records", "select sum(n) as n from records"
-
-
-def at(minute):
-    return None if minute is None else START_MS + minute * MINUTE_MS
-
-
-class Pipeline:
-    """Record n has the value n, and the time `at(n)`."""
-
-    def __init__(self, client, process):
-        self.client, self.process, self.id = client, process, uuid.uuid4().hex[:8]
-        self.source, self.middle = f"source{self.id}", f"middle{self.id}"
-        self.specs, self.live = {}, {}
-        self.before = {}  # by step: a function that runs before it
-        client.create_topic(self.source, 1, {})
-
-    def send(self, *numbers, topic=None, partition=None, key=b"k"):
-        records = [Record(key, json.dumps({"n": n}).encode(), (), at(n)) for n in numbers]
-        self.client.producer().append(topic or self.source, records, partition)
-
-    def stage(self, target, sql=SAME, name="first", source=None, **settings):
-        if name in self.live:
-            self.live[name]._close()
-        self.specs[name] = StageSpec(source or self.source, (target,), sql, formerly=name + self.id, **settings)
-        self.live[name] = catch_up(self.process(self.specs[name]))
-
-    def deliver(self, *numbers):
-        self.send(*numbers)
-        for delivery in self.live.values():
-            catch_up(delivery)
-
-    def step_until(self, target, expected):
-        def is_reached():
-            for delivery in self.live.values():
-                delivery._step()
-            return rows(target) == expected
-
-        wait_for(is_reached, "the windows to close")
-
-    def expire(self):
-        self.client.delete_records([(self.source, 0)])
-
-    def maintain(self, name, directory, options="merge=daily"):
-        target = route(target=f"parquet:{directory}?{options}", group=f"main.{name}{self.id}.to.x")
-        Maintenance(target, DirectoryStorage(Path(directory), name + self.id), 1).run_once()
-
-    @contextmanager
-    def chain(self, start=None, end=None, *, force=False, archive=False, superseded=None):
-        jobs = plan_of(self.specs, "first").jobs
-        if archive:
-            jobs[0] = replace(jobs[0], archive=Archive("archive", f"main.archive{self.id}.to.parquet.archive"))
-        with with_spools(jobs, Path()) as jobs:
-            yield Chain([*map(self._member, jobs)], Order("first", at(start), at(end), force=force), superseded)
-
-    def _member(self, job):
-        stage = steps.StageSteps(job, lambda _: None)
-
-        def run(request):
-            self.before.get(request.step, lambda: None)()
-            return stage.run(request)
-
-        return Member(job, run)
-
-    def recompute(self, *period, **options):
-        with self.chain(*period, **options) as chain:
-            return chain.perform(lambda _: None)
-
-
-def execute(target, statement):
-    location = target.partition("?")[0]
-    is_file = location.startswith("sqlite:")
-    with closing(sqlite3.connect(location[7:]) if is_file else psycopg.connect(location)) as database, database:
-        cursor = database.execute(statement)
-        return cursor.fetchall() if cursor.description else None
-
-
-def file_rows():
-    stored = (row for path in Path("files").glob("*.parquet") for row in pq.read_table(path).to_pylist())
-    return sorted(stored, key=lambda row: row["time"])
-
-
-def rows(target):
-    if target == FILES:
-        return [row["n"] for row in file_rows()]
-    return [n for (n,) in execute(target, "select n from results order by time")]
-
-
-def counts(outcome):
-    return [(item.rows_before, item.rows_after) for item in outcome.replacements]
+from support.recomputes import FILES, SAME, SUM, TABLE, TENFOLD, Pipeline, at, counts, execute, file_rows, rows
+from support.stages import consume, stages_by_hand
 
 
 @pytest.fixture(scope="module")
@@ -160,7 +54,8 @@ def edited(line, target, sql=TENFOLD):
 def test_only_the_range_is_replaced_and_the_live_stage_continues(line, target):
     edited(line, target)
     with line.chain(2, 4) as chain:
-        assert counts(chain.preview()) == [(2, 2)]
+        preview = chain.preview()
+    assert counts(preview) == [(2, 2)] and preview.replacements[0].sums == [ColumnSum("n", 5, 50)]
     assert rows(target) == [1, 2, 3, 4]
     for _ in range(2):
         assert counts(line.recompute(2, 4)) == [(2, 2)]
@@ -245,7 +140,7 @@ def test_windows_are_rounded_state_is_warmed_and_late_records_are_included(line)
         line.recompute(15, 9999)
     line.deliver(29)
     assert line.recompute().range == (0, at(30))
-    assert rows(TABLE) == [80, 90, 70 - 20]
+    assert rows(TABLE) == [80, 90, 70 + 40]
 
 
 @pytest.mark.parametrize("is_relayed", [False, True])
@@ -318,8 +213,8 @@ def test_an_emptied_partition_needs_force_and_a_compacted_topic_is_refused(line)
     line.send(2, partition=0)
     line.stage(TABLE)
     line.expire()
-    with pytest.raises(Refused, match="all records of partition 0"):
-        line.recompute()
+    with pytest.raises(Refused, match=r"a gap up to .* have expired"):
+        line.recompute(0)
     line.client.change_configs(line.source, {"cleanup.policy": "compact"})
     with pytest.raises(Refused, match="compacted"):
         line.recompute(force=True)
@@ -505,8 +400,8 @@ def test_the_archive_and_the_topic_supply_each_record_once(line):
     line.recompute(archive=True)
     assert rows(TABLE) == [10, 20, 30, 40]
     line.expire()
-    with pytest.raises(Refused, match="records that it does not have yet"):
-        line.recompute(archive=True, force=True)
+    with pytest.raises(Refused, match="that the archive had not stored"):
+        line.recompute(0, archive=True)
 
 
 def test_rows_up_to_a_missing_archive_file_are_kept(line):
@@ -516,6 +411,7 @@ def test_rows_up_to_a_missing_archive_file_are_kept(line):
         line.deliver(n)
     paths = sorted(Path("archive").glob("*.parquet"))
     paths[1].unlink()
+    line.expire()
     line.stage(TABLE, TENFOLD)
     line.recompute(archive=True, force=True)
     assert rows(TABLE) == [1, 2, 3, 40, 50]
@@ -559,7 +455,7 @@ def test_merged_days_are_read_in_time_order_until_they_expire(line):
     line.deliver(4)
     line.expire()
     line.stage(TABLE, TENFOLD)
-    line.before["compute"] = lambda: line.maintain("archive", "archive")
+    line.maintain("archive", "archive")
     line.recompute(archive=True)
     assert execute(TABLE, "select n from results order by rowid") == [(-90_000,), (10,), (20,), (30,), (40,)]
     line.maintain("archive", "archive", "retention=5d")

@@ -60,5 +60,6 @@ def test_wrong_fields_are_corrected_from_the_raw_payloads() -> None:
         assert execute() == [200, 300]
         assert "500" in here.hw("query", "select sum(watts) from store").good().out
         assert [value["watts"] for value in values(bootstrap, "readings")] == [1]
-        assert "start at meters instead" in here.hw("stage", "recompute", "store", "--from", "2h", "--yes").err
+        again = here.hw("stage", "recompute", "store", "--from", "2h", "--yes").good().out
+        assert "read the archive until" in again and execute() == [200, 300]
         assert "no recompute is unfinished" in here.hw("stage", "recompute", "--abort").err

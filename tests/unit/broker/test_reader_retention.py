@@ -15,7 +15,7 @@ from headworks.home import Layout
 from headworks.streams.broker import group_coordinator
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.reader_positions import ReaderPositions
-from headworks.streams.broker.reader_retention import ReaderRetention
+from headworks.streams.broker.reader_retention import ARCHIVE_WAIT_MS_MAX, ReaderRetention, expiring_offset
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.client.consumer import Consumer
 from headworks.streams.declared_readers import REDRIVE_GROUP, DeclaredReaders, DeclaredStage
@@ -32,7 +32,10 @@ DAY_MS = 24 * 3600 * 1000
 READERS = DeclaredReaders(
     units={"main.copy": "main/copy", "main.job": "main/job"},
     groups={"custom": "main/job"},
-    stages={"main.copy": DeclaredStage("source", 1, ("main.copy.to.new",))},
+    stages={
+        "main.copy": DeclaredStage("source", 1, ("main.copy.to.new",)),
+        "main.store": DeclaredStage("kept", 1, is_archive=True),
+    },
     triggers={"main/job": ("watched",)},
     nodes=("second",),
     edge_groups=frozenset({"plant.down.to.local.edge-1"}),
@@ -269,3 +272,28 @@ def test_the_loss_of_an_undeclared_group_is_reported_at_once_if_it_has_a_member(
         (loss,) = wait_for(lambda: read_report(tmp_path).losses, "the loss")
         assert (loss.group, loss.is_due) == ("live", True)
         consumer.close()
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_shortened_retention_waits_briefly_for_an_archive(rig: Rig, is_running: bool) -> None:
+    partition = rig.topic("kept", {"retention.ms": str(DAY_MS)})
+    rig.commit("main.store.to.files", "kept", 1)
+    later_ms = rig.now_ms + 2 * DAY_MS
+    for waited_ms in (0, ARCHIVE_WAIT_MS_MAX - 1):
+        rig.log.maintain(later_ms + waited_ms)
+        assert partition.log_start == 1
+    if is_running:
+        rig.commit("main.store.to.files", "kept", 4)
+    rig.log.maintain(later_ms + ARCHIVE_WAIT_MS_MAX - is_running)
+    assert partition.log_start == 4
+    partition.write([Record(None, b"x", (), rig.now_ms)], now_ms=rig.now_ms)
+    rig.after(3)
+    assert partition.log_start == (4 if is_running else 5)
+
+
+def test_records_are_expiring_at_half_of_a_limit(rig: Rig) -> None:
+    timed, sized = rig.topic("a", {"retention.ms": str(4 * DAY_MS)}), rig.topic("b", {"retention.bytes": "4000"})
+    soon, later = (Moment.at((rig.now_ms + days * DAY_MS) / 1000) for days in (1, 3))
+    assert [expiring_offset(timed, soon), expiring_offset(timed, later), expiring_offset(sized, soon)] == [0, 4, 2]
+    timed.write([Record(None, b"x", (), rig.now_ms)] * 9, now_ms=rig.now_ms)
+    assert expiring_offset(timed, later) == 5

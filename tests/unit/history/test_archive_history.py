@@ -29,9 +29,7 @@ from headworks.model.stages import StageSpec
 from headworks.operations.query import engine
 from headworks.operations.query.scan import ALL_TIME, Scan
 from headworks.operations.query.tables import TableCatalog
-from headworks.stage.recompute.archive_input import ArchiveInput
 from headworks.stage.recompute.archive_range import ArchiveRange
-from headworks.stage.recompute.messages import Archive
 from headworks.stage.recompute.ranges import TimeRange
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topic_lookup import id_of
@@ -112,7 +110,6 @@ def test_files_of_earlier_settings_are_omitted_before_and_after_merging(history,
         values, warning = history.read()
         assert values == [1, 2, 3, 4, 5] and "did not copy this topic" in warning
         assert history.read(range(ago(4), ago(-1))) == ([4, 5], "")
-        assert ArchiveInput(Archive(directory=str(history.path), group=GROUP)).coverage()[1] == ago(5) + 1
         history.maintain()
 
 

@@ -29,12 +29,6 @@ def test_only_stages_that_lead_to_tables_and_archives_run():
     assert [target.stage for target in plan.uncorrected] == ["scale", "store", "notify", "hot", "history"]
 
 
-def test_rewriting_the_archive_of_a_topic_is_announced():
-    (warning,) = plan_of(STAGES, "scale").warnings
-    assert "parquet:scaled/ cannot be read with --archive" in warning
-    assert not plan_of(STAGES, "scale", [TABLE]).warnings
-
-
 def test_selecting_a_target_excludes_a_branch_with_several_producers():
     stages = STAGES | {"other": StageSpec("more", ("scaled",))}
     with pytest.raises(Refused, match="several stages write to scaled"):

@@ -23,7 +23,7 @@ from headworks.operations.times import clock
 @click.option("--from", "start", metavar="TIME", help="Start of the range, such as 3d, 2026-05-01 or earliest.")
 @click.option("--until", "end", metavar="TIME", help="Exclusive end. Default: as far as the live stages have finished.")
 @click.option("--target", "targets", metavar="ADDRESS", multiple=True, help="Correct only this target. Repeatable.")
-@click.option("--archive", is_flag=True, help="Read older records from the Parquet archive of the source topic.")
+@click.option("--archive", is_flag=True, help="Read the source topic's archive even where the topic is complete.")
 @click.option("--force", is_flag=True, help="Accept the effects that the preview lists as needing it.")
 @click.option("--yes", is_flag=True, help="Replace the rows instead of previewing the effect.")
 @click.option("--resume", is_flag=True, help="Finish an interrupted recompute.")
@@ -81,14 +81,26 @@ def _past_ms(cli: CliContext, text: str, zone: PlatformZone) -> int:
     return int(seconds * 1000)
 
 
+def _sum_text(total: float | None) -> str:
+    return "-" if total is None else f"{total:,.12g}"
+
+
 def _view(response: Answer, display: Display, zone: tzinfo | None) -> list[str]:
     start = clock(response["from"], zone=zone) if response["from"] else "the first record"
     end = clock(response["until"], zone=zone)
     targets, is_done = response["targets"], response["done"]
     rows = [[item["stage"], item["target"], f"{item['rows_before']:,}", f"{item['rows_after']:,}"] for item in targets]
+    sums = [
+        [item["target"], entry["column"], _sum_text(entry["before"]), _sum_text(entry["after"])]
+        for item in targets
+        for entry in item["sums"]
+    ]
+    archive_until = response["archive_until"]
     return [
         f"{'replaced' if is_done else 'would replace'} the rows from {start} until {end}",
         *columns(["STAGE", "TARGET", "OLD ROWS", "NEW ROWS"], rows, display),
+        *(columns(["TARGET", "COLUMN", "OLD SUM", "NEW SUM"], sums, display) if sums else ()),
+        *([f"read the archive until {clock(archive_until, zone=zone)}"] if archive_until else ()),
         *(f"{item['target']} rejected {pluralize(item['rejected'], 'result')}" for item in targets if item["rejected"]),
         *(f"not corrected: {item['target']} ({item['reason']})" for item in response["uncorrected"]),
         *(f"warning: {warning}" for warning in response["warnings"]),

@@ -263,6 +263,11 @@ CHANGES = {  # by the release that made them
             units(affected.archives_topic),
         ),
         BehaviourChange(
+            "recomputes",
+            "a recompute reads the archive where the topic is incomplete, and needs `--force` for a gap.",
+            units(affected.archives_topic),
+        ),
+        BehaviourChange(
             "spreadsheet errors",
             "the next apply or deployment refuses a list with a value such as `#N/A` in a setting.",
             units(affected.has_lists),

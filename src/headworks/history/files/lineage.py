@@ -17,7 +17,8 @@ import pyarrow.parquet as pq
 
 from headworks.foundation import files
 from headworks.history.files.file_names import DAY_MS, day_of
-from headworks.history.files.origin import file_origin
+from headworks.history.files.origin import NO_TOPIC, file_origin
+from headworks.model.positions import topic_id
 
 POSITIONS = b"headworks.positions"  # metadata of an original file: [offset, note] by partition
 DATES = b"headworks.dates"  # metadata of a bucket's head: the number of files in each `date=` directory
@@ -51,6 +52,14 @@ class Lineage(msgspec.Struct):
     missing: dict[str, int] = {}  # likewise, of vanished files
     gaps: list[FileGap] = []
     recomputed: list[tuple[int, int]] = []  # periods; only for the writer `RECOMPUTED`, whose files count as merged
+    # Earlier rows may be repeated, may lack the writer's first files, or may come from a topic that was deleted since:
+    replayed_before_ms: int = -1
+    pruned_before_ms: int = 0
+    recreated_before_ms: int = 0
+
+    def __post_init__(self) -> None:
+        if self.replayed_before_ms < 0:  # version 0.4.0 did not record the cause
+            self.replayed_before_ms = self.complete_from_ms
 
     def add(self, number: int, footer: pq.FileMetaData, newest_ms: int, *, is_oldest: bool = False) -> bool:
         """Append an original file, and return whether it follows without a gap, a replay or another origin."""
@@ -62,6 +71,12 @@ class Lineage(msgspec.Struct):
             ][-GAPS_MAX:]
         advance = sum(offset for offset, _ in ends.values()) - sum(offset for offset, _ in self.ends.values())
         follows = number == self.number + 1 and bool(0 < written_rows(footer) <= advance)
+        if topic_ids(self.ends) - topic_ids(ends):
+            self.recreated_before_ms = self.newest_ms + 1
+        elif written_rows(footer) > advance and file_origin(footer) != NO_TOPIC:
+            self.replayed_before_ms = max(self.newest_ms, newest_ms) + 1
+        if number > 1 and not self.number:
+            self.pruned_before_ms = newest_ms + 1
         origin = file_origin(footer)
         follows &= not (origin and self.origin) or origin == self.origin
         self.number, self.ends, self.origin = number, ends, origin
@@ -102,6 +117,11 @@ def _may_be_newer(name: str, newest_ms: int, time_ms: int) -> bool:
 def ends_of(footer: pq.FileMetaData) -> Ends:
     """The position after an original file. Raises KeyError or ValueError."""
     return msgspec.json.decode((footer.metadata or {})[POSITIONS], type=Ends)
+
+
+def topic_ids(ends: Ends) -> set[str]:
+    """The topics to which these offsets belong."""
+    return {topic_id(note) for _, note in ends.values()}
 
 
 def written_rows(footer: pq.FileMetaData) -> int:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
 
 from headworks.errors import Conflict, Refused
+from headworks.history.coverage import Gap, describe_gaps
 from headworks.operations.platform_zone import PlatformZone
 from headworks.operations.times import clock
 from headworks.stage.recompute.messages import (
     OVERTAKEN,
+    InputCoverage,
     Job,
     Replacement,
     Report,
@@ -20,7 +23,7 @@ from headworks.stage.recompute.messages import (
     Uncorrected,
     overtaken_error,
 )
-from headworks.stage.recompute.ranges import TimeRange, keeps_time, round_down, round_up
+from headworks.stage.recompute.ranges import NEVER_MS, TimeRange, keeps_time, round_down, round_up
 from headworks.stage.windowing.window_grid import WindowGrid
 
 ATTEMPTS_MAX = 3
@@ -43,6 +46,7 @@ class Superseded(NamedTuple):
 
     range: TimeRange
     stage: str
+    is_archived: bool = False  # the topic's archive has received all the new results
 
 
 class Member(NamedTuple):
@@ -61,63 +65,110 @@ class Outcome(NamedTuple):
     doubts: list[str]
     warnings: list[str]
     overtaken: list[str]  # see `Report`
+    archive_until_ms: int  # earlier input came from the archive; 0 if none did
 
 
 class Chain:
-    """`members` are in the order of the plan. `superseded` describes the first one's source."""
+    """`members` are in the order of the plan. `superseded` describes the first one's source.
 
-    def __init__(self, members: Sequence[Member], order: Order, superseded: Superseded | None = None) -> None:
+    `corrected` has the ranges that were loaded or corrected in the history of each member's source.
+    """
+
+    def __init__(
+        self,
+        members: Sequence[Member],
+        order: Order,
+        superseded: Superseded | None = None,
+        corrected: Mapping[str, Sequence[TimeRange]] | None = None,
+    ) -> None:
         self._members, self._order, self._superseded = members, order, superseded
+        self._corrected = corrected or {}
+        self._attempted: TimeRange | None = None  # a further attempt does not end later
+        self._avoids_arrivals = False
 
     def preview(self) -> Outcome:
         """Compute the results and compare them with the targets."""
-        marks = [member.run(StepRequest("mark")) for member in reversed(self._members)][::-1]
-        grids = [mark.grid for mark in marks if mark.grid]
-        complete_ms, end_ms = marks[0].complete_from_ms, self._end_ms(marks, grids)
-        period = self._range(complete_ms, end_ms, grids)
-        self._run(StepRequest("settle", period))
-        computed = self._run(StepRequest("compute", period))
-        oldest_ms = min(marks[0].oldest_record_ms, computed[0].oldest_record_ms)
-        if not complete_ms and self._has_older_rows(oldest_ms, marks, computed):
-            complete_ms = marks[0].oldest_record_ms + 1
-            period = self._range(complete_ms, end_ms, grids)
-        reports = [*marks, *computed, *self._compare(period, marks, is_truncated=bool(complete_ms))]
+        return self._repeat(self._preview)
+
+    def perform(self, before_writing: Callable[[TimeRange], object]) -> Outcome:
+        """Replace the range in all targets."""
+        return self._repeat(partial(self._attempt, before_writing))
+
+    def _repeat(self, attempt: Callable[[], Outcome]) -> Outcome:
+        """Start over if the input changes. Without `--until`, the last attempt ends before the arrivals."""
+        for _ in range(ATTEMPTS_MAX - 1):
+            try:
+                return attempt()
+            except Conflict as error:
+                if error.code != OVERTAKEN:
+                    raise
+        self._avoids_arrivals = self._order.end_ms is None
+        return attempt()
+
+    def _preview(self, *, warms_from_archive: bool = False) -> Outcome:
+        """Years of an archive are read for a recent range only if the topic cannot warm the state."""
+        marking = StepRequest("mark", self._attempted or TimeRange(), may_shorten=self._avoids_arrivals)
+        marks = [member.run(marking) for member in reversed(self._members)][::-1]
+        grids, coverage = [mark.grid for mark in marks if mark.grid], marks[0].input
+        period = self._settled(coverage, self._end_ms(marks, grids), grids)
+        needs_archive = warms_from_archive or period.start_ms < self._first_ms(coverage.archive_until_ms, [])
+        unread_ms = 0 if needs_archive else coverage.archive_until_ms
+        earlier_gaps = [gap for gap in coverage.gaps if gap.end_ms <= period.start_ms]
+        warm_from_ms = max([unread_ms, *(gap.end_ms for gap in earlier_gaps)])
+        computed = self._run(StepRequest("compute", period, reads_archive=needs_archive, warm_from_ms=warm_from_ms))
+        oldest_ms = min(coverage.oldest_ms, computed[0].oldest_record_ms)
+        if not coverage.complete_from_ms and self._has_older_rows(oldest_ms, marks, computed):
+            coverage = msgspec.structs.replace(coverage, complete_from_ms=coverage.oldest_ms + 1)
+            period = self._range(coverage, period.end_ms, grids)
+        compared = list(self._compare(period, marks, is_truncated=bool(coverage.complete_from_ms or warm_from_ms)))
+        if unread_ms and any(report.is_cold for report in compared):
+            self._attempted = period
+            return self._preview(warms_from_archive=True)
+        reports = [*marks, *computed, *compared]
         overtaken = [target for report in reports for target in report.overtaken]
         warnings = [warning for report in reports for warning in report.warnings]
         warnings += [f"{target} received records meanwhile, so its rows were not compared" for target in overtaken]
+        if earlier_gaps and self._order.start_ms is None:
+            warnings.append(f"the range starts after {describe_gaps(earlier_gaps, self._order.zone.in_effect)}")
+        if self._attempted and period.end_ms < self._attempted.end_ms:
+            warnings.append(f"the range ends at {self._clock(period.end_ms)}, because later records are still arriving")
         return Outcome(
             period,
             _replacements(reports),
             [target for report in reports for target in report.uncorrected],
-            [*self._input_doubts(period), *(doubt for report in reports for doubt in report.doubts)],
+            [*self._input_doubts(coverage, period), *(doubt for report in reports for doubt in report.doubts)],
             warnings,
             overtaken,
+            min(coverage.archive_until_ms, period.end_ms) if needs_archive else 0,
         )
 
-    def perform(self, before_writing: Callable[[TimeRange], object]) -> Outcome:
-        """Replace the range in all targets. Starts over if a record arrives for it meanwhile."""
-        for _ in range(ATTEMPTS_MAX - 1):
-            try:
-                return self._attempt(before_writing)
-            except Conflict as error:
-                if error.code != OVERTAKEN:
-                    raise
-        return self._attempt(before_writing)
+    def _settled(self, coverage: InputCoverage, end_ms: int, grids: Sequence[WindowGrid]) -> TimeRange:
+        """A record that was on its way at the marks may now wait for an hour in a window or an unwritten file."""
+        period = self._range(coverage, end_ms, grids)
+        for member in self._members:
+            for attempt in range(ATTEMPTS_MAX + 1):
+                may_shorten = self._order.end_ms is None and attempt < ATTEMPTS_MAX
+                pending_ms = member.run(StepRequest("settle", period, may_shorten=may_shorten)).pending_ms
+                if pending_ms == NEVER_MS:
+                    break
+                period = self._nonempty(period.start_ms, round_down(pending_ms, grids))
+        return period
 
     def _attempt(self, before_writing: Callable[[TimeRange], object]) -> Outcome:
-        outcome, order = self.preview(), self._order
+        outcome, order = self._preview(), self._order
         if not outcome.replacements:
             reasons = "; ".join(f"{target.target}: {target.reason}" for target in outcome.uncorrected)
             raise Refused(f"cannot recompute {order.stage}: no target can be corrected", hint=reasons)
         if outcome.doubts and not order.force:
             hint = "check the stages and the range; if this effect is intended, add --force"
             raise Refused(f"cannot recompute {order.stage}: {'; '.join(outcome.doubts)}", hint=hint)
-        self._order = msgspec.structs.replace(order, end_ms=outcome.range.end_ms)
+        self._attempted = outcome.range
         if outcome.overtaken:
             raise overtaken_error(outcome.overtaken[0])
         before_writing(outcome.range)
         reports = self._run(StepRequest("replace", outcome.range, force=order.force))
-        return outcome._replace(replacements=_replacements(reports))
+        pairs = zip(_replacements(reports), outcome.replacements, strict=True)
+        return outcome._replace(replacements=[msgspec.structs.replace(done, sums=seen.sums) for done, seen in pairs])
 
     def _run(self, request: StepRequest) -> list[Report]:
         return [member.run(request) for member in self._members]
@@ -135,7 +186,8 @@ class Chain:
     def _end_ms(self, marks: Sequence[Report], grids: Sequence[WindowGrid]) -> int:
         finished_ms = int(time.time() * 1000) - self._late_ms()
         if self._order.end_ms is None:
-            return round_down(min(finished_ms, *(mark.pending_ms for mark in marks)), grids)
+            latest_ms = self._attempted.end_ms if self._attempted else finished_ms
+            return round_down(min(latest_ms, *(min(mark.pending_ms, mark.arrived_ms) for mark in marks)), grids)
         if (end_ms := round_up(self._order.end_ms, grids)) > finished_ms:
             message = f"cannot recompute until {self._clock(end_ms)}: records can still arrive for that time"
             raise Refused(message, hint="omit --until to include all finished windows")
@@ -144,17 +196,35 @@ class Chain:
     def _late_ms(self) -> int:
         return round(max(member.job.spec.late_s for member in self._members) * 1000)
 
-    def _range(self, complete_ms: int, end_ms: int, grids: Sequence[WindowGrid]) -> TimeRange:
+    def _first_ms(self, complete_ms: int, grids: Sequence[WindowGrid]) -> int:
+        """The first result whose input is complete."""
+        return round_up(complete_ms + self._late_ms() + self._shift_ms(), grids) if complete_ms else 0
+
+    def _shift_ms(self) -> int:
         """A window that selects its own `time` may put the result of an incomplete window into the next one."""
-        shift_s = sum(job.spec.window_s for job, _ in self._members if not keeps_time(job.spec))
-        first_ms = round_up(complete_ms + self._late_ms() + round(shift_s * 1000), grids) if complete_ms else 0
-        start_ms = first_ms if self._order.start_ms is None else round_down(self._order.start_ms, grids)
+        return round(sum(job.spec.window_s for job, _ in self._members if not keeps_time(job.spec)) * 1000)
+
+    def _range(self, coverage: InputCoverage, end_ms: int, grids: Sequence[WindowGrid]) -> TimeRange:
+        """`earliest` starts after the last gap. If no time remains, the range includes the gaps, which need force."""
+        if self._order.start_ms is None:
+            start_ms = self._first_ms(max(coverage.complete_from_ms, coverage.warmed_from_ms), grids)
+            gaps = self._gaps_in(coverage, TimeRange(start_ms, end_ms))
+            after_ms = max((self._first_ms(min(gap.end_ms, end_ms), grids) for gap in gaps), default=start_ms)
+            return self._nonempty(after_ms if after_ms < end_ms else start_ms, end_ms)
+        start_ms, first_ms = round_down(self._order.start_ms, grids), self._first_ms(coverage.complete_from_ms, grids)
         if start_ms < first_ms:
-            start, first = self._clock(start_ms), self._clock(first_ms)
-            raise Refused(
-                f"cannot recompute from {start}: the input is complete only from {first}",
-                hint="use `--from earliest`" + ("" if self._order.archive else ", or add --archive"),
-            )
+            message = f"cannot recompute from {self._clock(start_ms)}: the input is complete only from"
+            raise Refused(f"{message} {self._clock(first_ms)}", hint="use `--from earliest`")
+        return self._nonempty(start_ms, end_ms)
+
+    def _gaps_in(self, coverage: InputCoverage, period: TimeRange) -> list[Gap]:
+        """A later gap counts too if its start is only estimated."""
+        start_ms = period.start_ms - self._shift_ms()
+        return [
+            gap for gap in coverage.gaps if gap.overlaps(range(start_ms, period.end_ms if gap.is_exact else NEVER_MS))
+        ]
+
+    def _nonempty(self, start_ms: int, end_ms: int) -> TimeRange:
         if start_ms >= end_ms:
             message = f"cannot recompute from {self._clock(start_ms)}: the range ends at {self._clock(end_ms)}"
             raise Refused(message, hint="it cannot include open windows or undelivered records; see `hw topic lag`")
@@ -171,11 +241,20 @@ class Chain:
             oldest_by_topic |= dict.fromkeys(job.spec.target_topics, result_ms)
         return False
 
-    def _input_doubts(self, period: TimeRange) -> list[str]:
-        if self._superseded is None or not self._superseded.range.overlaps(period):
-            return []
-        upstream, topic = self._superseded.stage, self._members[0].job.spec.source
-        return [f"{upstream} was recomputed, but {topic} still has its old results, so start at {upstream} instead"]
+    def _input_doubts(self, coverage: InputCoverage, period: TimeRange) -> Iterator[str]:
+        source = self._members[0].job.spec.source
+        if gaps := self._gaps_in(coverage, period):
+            text = f"the input has {describe_gaps(gaps, self._order.zone.in_effect)}"
+            yield text if gaps[0].is_exact else f"{text}; it may begin earlier"
+        for topic, ranges in self._corrected.items():
+            is_read = topic == source and coverage.archive_until_ms
+            if not is_read and any(map(period.overlaps, ranges)):
+                yield f"the history of {topic} has loaded or corrected rows in this range, which the new results lack"
+        if (superseded := self._superseded) and superseded.range.overlaps(period):
+            is_read = coverage.archive_until_ms >= min(superseded.range.end_ms, period.end_ms)
+            if not (superseded.is_archived and is_read):
+                stage = superseded.stage
+                yield f"{stage} was recomputed, but {source} still has its old results, so start at {stage} instead"
 
 
 def _replacements(reports: Iterable[Report]) -> list[Replacement]:

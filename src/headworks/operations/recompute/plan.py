@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from headworks.connectors.table import LOCAL_ARCHIVE_KINDS, SOURCES, TARGETS, parse_address, shown_address
+from headworks.connectors.table import SOURCES, TARGETS, parse_address, shown_address
 from headworks.errors import NotFound, Refused
 from headworks.model.stage_graph import downstream, reachable
 from headworks.model.stages import StageSpec, without_topic_options
@@ -28,17 +28,11 @@ class Plan(NamedTuple):
 
     @property
     def warnings(self) -> list[str]:
-        """A recomputed archive loses the order of its topic, and live state keeps the old results."""
-        of_state = [
+        """Live state keeps the old results."""
+        return [
             f"the live state of {job.name} is not corrected, so `{LAST_OUTPUT}` continues from its old values"
             for job in self.jobs
             if state_references(job.spec.sql, job.spec.lookups).columns_of(LAST_OUTPUT)
-        ]
-        return of_state + [
-            f"once recomputed, {target.shown} cannot be read with --archive; --target can exclude it"
-            for job in self.jobs
-            for target in map(parse_address, job.spec.targets)
-            if target.kind in LOCAL_ARCHIVE_KINDS and not job.spec.changes_records
         ]
 
 

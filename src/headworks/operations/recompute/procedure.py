@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 import msgspec
@@ -14,10 +14,10 @@ from headworks.config.run_environment import Launch
 from headworks.connectors.table import LOCAL_ARCHIVE_KINDS, parse_address
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation import files
-from headworks.history.archives import archive_stages
+from headworks.history.archives import archive_stages, corrected_periods
 from headworks.host.procedures import Record, journal_file, read_record
 from headworks.model.stage_graph import reachable
-from headworks.model.stages import StageSpec, group_of, stage_in
+from headworks.model.stages import Address, StageSpec, group_of, stage_in
 from headworks.names import short
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.procedures import Procedure, Progress
@@ -82,6 +82,9 @@ class _Run:
         self._plan = plan_of(specs, self._order.stage, order.targets)
         self._superseded_file = journal_file(self._home, NAME).with_name("superseded.json")
         self._superseded = read_record(self._superseded_file, dict[str, Superseded]) or {}  # by topic
+        self._outdated_archives = {
+            topic: entry.range for topic, entry in self._superseded.items() if not entry.is_archived
+        }
 
     def preview(self) -> Answer:
         with self._chain() as chain:
@@ -100,6 +103,7 @@ class _Run:
             else:
                 procedure.report("the recompute is unfinished; continue with `hw stage recompute --resume`")
             raise
+        self._note_archived(outcome)
         procedure.finish()
         return self._response(outcome, done=True)
 
@@ -118,12 +122,22 @@ class _Run:
             self._superseded[job.spec.source] = Superseded(merged, self._order.stage)
         files.replace(self._superseded_file, msgspec.json.encode(self._superseded), durable=True)
 
+    def _note_archived(self, outcome: Outcome) -> None:
+        """A later recompute may start at a topic whose archive has all the new results."""
+        replaced = {(item.stage, item.target) for item in outcome.replacements}
+        for job in self._plan.jobs[1:]:
+            topic = job.spec.source
+            start_ms, end_ms = self._outdated_archives.get(topic, outcome.range)
+            is_covered = outcome.range.start_ms <= start_ms and end_ms <= outcome.range.end_ms
+            if is_covered and (archive := self._archive_target(topic)) and (archive[0], archive[1].shown) in replaced:
+                self._superseded[topic] = self._superseded[topic]._replace(is_archived=True)
+        files.replace(self._superseded_file, msgspec.json.encode(self._superseded), durable=True)
+
     @contextmanager
     def _chain(self) -> Iterator[Chain]:
         platform, history = self._platform, stage_history.load(self._home)
         first, *others = self._plan.jobs
-        if self._order.archive:
-            first = replace(first, archive=self._archive_of(first.spec))
+        first = replace(first, archive=self._input_archive(first.spec))
         with with_spools([first, *others], self._superseded_file.parent) as jobs, ExitStack() as stack:
             members = []
             for job in jobs:
@@ -132,28 +146,49 @@ class _Run:
                 options = process_options(self._home, unit, self._launches[job.name])
                 process = StageProcess(replace(job, home=home, topics=platform.topics), options, self._procedure.report)
                 members.append(Member(job, stack.enter_context(closing(process)).run))
-            yield Chain(members, self._order, self._superseded.get(first.spec.source))
+            yield Chain(members, self._order, self._superseded.get(first.spec.source), self._corrected())
 
     def _launch(self, name: str) -> Launch:
         unit = find_stage(self._platform, name)
         return expand(Installation(str(self._home), secret=b""), self._platform, unit, f"{unit.full_name}#0")
 
-    def _archive_of(self, reader: StageSpec) -> Archive:
-        if reader.fields or reader.raw:
+    def _input_archive(self, reader: StageSpec) -> Archive | None:
+        needs_payloads = reader.fields or reader.raw
+        archive = None if needs_payloads else self._archive_of(reader.source)
+        if archive or not self._order.archive:
+            return archive
+        if needs_payloads:
             message = f"cannot recompute {self._order.stage} from an archive: it needs the original payloads"
             raise Refused(message, hint="omit --archive")
-        stages = (stage for kind in LOCAL_ARCHIVE_KINDS for stage in archive_stages(self._platform, kind).items())
-        for name, unit in stages:
-            if unit.stage and unit.stage.source == reader.source and not unit.stage.changes_records:
-                launch = self._launch(name)
-                targets = map(parse_address, stage_in(launch.env).targets)
-                target = next(address for address in targets if address.kind in LOCAL_ARCHIVE_KINDS)
-                group = group_of(unit.stage.position_name(unit.app, unit.name), target)
-                return Archive(str(Path(launch.directory, target.place)), group)
-        message = f"cannot find an archive of {parse_address(reader.source).shown}"
-        raise NotFound(
-            message, hint="it needs a stage on this node that copies the topic unchanged to `parquet:DIRECTORY`"
-        )
+        hint = "it needs a stage on this node that copies the topic unchanged to `parquet:DIRECTORY`"
+        raise NotFound(f"cannot find an archive of {parse_address(reader.source).shown}", hint=hint)
+
+    def _archive_target(self, source: str) -> tuple[str, Address] | None:
+        """The stage and the directory that `history.TOPIC` reads."""
+        for kind in LOCAL_ARCHIVE_KINDS:
+            for name, unit in sorted(archive_stages(self._platform, kind).items()):
+                if unit.stage and unit.stage.source == source and not unit.stage.changes_records:
+                    targets = map(parse_address, stage_in(self._launch(name).env).targets)
+                    return name, next(address for address in targets if address.kind == kind)
+        return None
+
+    def _archive_of(self, source: str) -> Archive | None:
+        if (found := self._archive_target(source)) is None:
+            return None
+        name, target = found
+        unit, launch = find_stage(self._platform, name), self._launch(name)
+        group = group_of(stage_in(launch.env).position_name(unit.app, unit.name), target)
+        return Archive(str(Path(launch.directory, target.place)), group, self._order.archive)
+
+    def _corrected(self) -> dict[str, list[TimeRange]]:
+        corrected = dict[str, list[TimeRange]]()
+        for source in sorted({job.spec.source for job in self._plan.jobs}):
+            if archive := self._archive_of(source):
+                with suppress(Refused, FileNotFoundError, PermissionError):  # no command could have corrected it
+                    corrected[source] = [
+                        TimeRange(*part) for part in corrected_periods(archive.directory, archive.group)
+                    ]
+        return corrected
 
     def _response(self, outcome: Outcome, *, done: bool) -> Answer:
         edits = [
@@ -167,6 +202,7 @@ class _Run:
             "done": done,
             "from": outcome.range.start_ms / 1000,
             "until": outcome.range.end_ms / 1000,
+            "archive_until": outcome.archive_until_ms / 1000 or None,
             "targets": msgspec.to_builtins(outcome.replacements),
             "uncorrected": msgspec.to_builtins([*outcome.uncorrected, *self._plan.uncorrected]),
             "needs_force": outcome.doubts,

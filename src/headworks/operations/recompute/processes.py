@@ -27,7 +27,7 @@ def with_spools(jobs: Sequence[Job], directory: Path) -> Iterator[list[Job]]:
         connected, by_topic = list[Job](), dict[str, int]()
         for job in jobs:
             fd = number_of(stack.enter_context(tempfile.TemporaryFile(dir=directory)).fileno())
-            connected.append(replace(job, output_fd=fd, input_fd=by_topic.get(job.spec.source)))
+            connected.append(replace(job, output_fd=fd, input_fd=by_topic.get(job.spec.source), scratch=str(directory)))
             by_topic |= dict.fromkeys(job.spec.target_topics, fd)
         yield connected
 

@@ -28,6 +28,7 @@ from headworks.stage.kafka.notes import Noted, of_kind
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.route import Route
 from headworks.streams.client.dead_letters import for_group, has_redriven
+from headworks.streams.client.deletions import expiring_offsets
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.client.topic_lookup import id_of
@@ -198,6 +199,12 @@ class TopicSource:
     def ends(self, places: Mapping[int, Position]) -> dict[int, int]:
         """The offset after the last committed record of each of these partitions."""
         return self._offsets(places, END)
+
+    def is_expiring(self, places: Mapping[int, Position]) -> bool:
+        own = self._current_positions(places)
+        return any(
+            own[number].offset < offset for number, offset in expiring_offsets(self._client, self._topic, own).items()
+        )
 
     def backlog(self, places: Mapping[int, Position]) -> Backlog:
         own = self._current_positions(places)

@@ -9,5 +9,6 @@ The live stages keep running, and no position moves. Three rules ensure that no 
 * `settle` waits until each live stage has delivered the records that affect the range, from the first to the last.
 * `replace` commits only if no record beyond the stage's mark affects the range. Otherwise all steps are repeated.
 
-Read next: `operations/recompute/chain.py`, which calls the steps; `steps.py`, which implements them.
+Read next: `operations/recompute/chain.py`, which calls the steps; `steps.py`, which implements them;
+`source_input.py`, which reads the topic and its archive.
 """

@@ -24,6 +24,7 @@ from headworks.connectors.table import TARGETS
 from headworks.errors import Corrupt, Refused, Unavailable
 from headworks.foundation import files
 from headworks.foundation.file_locks import locked
+from headworks.history.files.column_sums import column_sums
 from headworks.history.files.day_files import merged_writer
 from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.file_names import RECOMPUTED, FileName, stage_names
@@ -69,6 +70,9 @@ class ArchiveRange:
             paths = overlapping(stage_files(self._directory, self._prefix), period)
             times_ms = (at for path in paths for table in row_groups(path, ["time"]) for at in times_of(table))
             return TimeCounts(time_ms for time_ms in times_ms if period.start_ms <= time_ms < period.end_ms)
+
+    def sums(self, period: TimeRange) -> dict[str, float]:
+        return column_sums(DirectoryStorage(self._directory, self._prefix), range(*period))
 
     def replace(self, request: StepRequest, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
         with translated_errors(self._directory), self._rewrite.exclusive():

@@ -7,6 +7,7 @@ from typing import Any, Literal
 import msgspec
 
 from headworks.errors import Conflict
+from headworks.history.coverage import Gap
 from headworks.model.specs import TopicSpec
 from headworks.model.stage_home import StageHome
 from headworks.model.stages import StageSpec
@@ -22,6 +23,7 @@ class Archive(msgspec.Struct, frozen=True):
 
     directory: str
     group: str
+    is_required: bool = False  # it is read even where the topic is complete, and its errors are fatal
 
 
 class Job(msgspec.Struct, frozen=True):
@@ -36,6 +38,7 @@ class Job(msgspec.Struct, frozen=True):
     output_fd: int = -1  # its spool
     input_fd: int | None = None  # the spool of the stage before it
     archive: Archive | None = None  # of the first stage's source
+    scratch: str = ""  # a directory for sorting, unless the stage's user cannot write to it
 
 
 class StepRequest(msgspec.Struct, frozen=True):
@@ -46,6 +49,27 @@ class StepRequest(msgspec.Struct, frozen=True):
     is_truncated: bool = False  # the input lacks the oldest records
     force: bool = False
     closed_ms: int = 0  # the end of the closed windows of the nearest stage upstream that has any
+    reads_archive: bool = False
+    warm_from_ms: int = 0  # earlier input does not count as warming the state
+    may_shorten: bool = False  # the user has not chosen the end of the range
+
+
+class InputCoverage(msgspec.Struct, frozen=True):
+    """The history of the first stage's source. `--force` accepts its `gaps`, but no start before `complete_from_ms`."""
+
+    oldest_ms: int = NEVER_MS
+    complete_from_ms: int = 0
+    warmed_from_ms: int = 0  # `--from earliest` leaves the first retained records to warm the state
+    gaps: list[Gap] = []
+    archive_until_ms: int = 0  # earlier records come from the archive
+
+
+class ColumnSum(msgspec.Struct, frozen=True):
+    """The sum of a column in the range; None if it has no number, or is not finite."""
+
+    column: str
+    before: float | None
+    after: float | None
 
 
 class Replacement(msgspec.Struct, frozen=True):
@@ -56,6 +80,7 @@ class Replacement(msgspec.Struct, frozen=True):
     rows_before: int
     rows_after: int
     rejected: int = 0
+    sums: list[ColumnSum] = []
 
 
 class Uncorrected(msgspec.Struct, frozen=True):
@@ -71,7 +96,9 @@ class Report(msgspec.Struct, omit_defaults=True):
 
     grid: WindowGrid | None = None
     closed_ms: int = 0  # the end of its closed windows
-    complete_from_ms: int = 0  # older input has been deleted
+    input: InputCoverage = InputCoverage()
+    is_cold: bool = False  # state lacks earlier records
+    arrived_ms: int = NEVER_MS  # of the oldest record that has arrived for the range since the previous mark
     oldest_record_ms: int = NEVER_MS  # of the input
     oldest_result_ms: int = NEVER_MS
     oldest_row_ms: int = NEVER_MS  # in the targets

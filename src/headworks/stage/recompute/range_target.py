@@ -25,6 +25,9 @@ class RangeTarget(Protocol):
     def count(self, period: TimeRange) -> TimeCounts:
         """The stored rows in a range."""
 
+    def sums(self, period: TimeRange) -> dict[str, float]:
+        """The sum of each numeric column that has a value in a range."""
+
     def replace(self, request: StepRequest, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
         """Replace the range. `check` runs once the rows to delete are fixed; if it raises, nothing changes."""
 

@@ -8,16 +8,22 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import partial
+from itertools import chain, islice
 from operator import attrgetter
+from pathlib import Path
+
+from msgspec.structs import replace
 
 from headworks.connectors.table import parse_address
 from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
-from headworks.model.stages import target_of_group
+from headworks.history.record_sort import sorted_records
+from headworks.model.stages import target_of_group, without_topic_options
 from headworks.native.inherited_files import descriptor_of
+from headworks.records.event_order import order_ms
 from headworks.records.sql.state import LAST_OUTPUT
 from headworks.records.sql.statements import state_references
-from headworks.stage.assemble import client_of, routes_of
+from headworks.stage.assemble import client_of, routes_of, transform_of
 from headworks.stage.kafka.topic_target import signed_record
 from headworks.stage.offline.runner import OfflineStage, Output, Runner
 from headworks.stage.recompute.live_delivery import LiveDelivery
@@ -30,14 +36,17 @@ from headworks.stage.recompute.messages import (
     overtaken_error,
 )
 from headworks.stage.recompute.range_target import RangeTarget, range_target_of
-from headworks.stage.recompute.ranges import ALL_TIME, TimeCounts, TimeRange, keeps_time
-from headworks.stage.recompute.spool import Spool
-from headworks.stage.recompute.topic_snapshot import Coverage, TopicSnapshot
+from headworks.stage.recompute.ranges import ALL_TIME, NEVER_MS, TimeCounts, TimeRange, keeps_time
+from headworks.stage.recompute.source_input import SourceInput
+from headworks.stage.recompute.spool import CHUNK_RECORDS, Spool
+from headworks.stage.recompute.sums import compare_sums
+from headworks.stage.recompute.topic_snapshot import TopicSnapshot
 from headworks.stage.route import Route
 from headworks.stage.windowing.window_grid import grid_of
 from headworks.streams.log.record_batch import Record
 
 SETTLE_S, POLL_S = 30.0, 0.2  # for a live stage to finish the range
+SHORTEN_S = 3.0  # of that wait, after which a range without a chosen end excludes the undelivered records
 KEYS_MAX = 1_000_000  # whose first record is noted
 MISSING_FIELD = "no record so far has"  # in a warning: a misspelt name would replace values with null
 _NO_RESULT = "without a new result at the same time"
@@ -59,11 +68,13 @@ class StageSteps:
         self._deliveries = list[LiveDelivery]()
         self._topics = list[tuple[Route, dict[int, int]]]()  # the target topics, with their end offsets at the mark
         self._marked = self._snapshot()
-        self._archive = None
-        if job.archive is not None:
-            from headworks.stage.recompute.archive_input import ArchiveInput
+        self._source_input = SourceInput(
+            self._client, self._source.name, without_topic_options(job.spec.source), job.archive
+        )
 
-            self._archive = ArchiveInput(job.archive)
+    def close(self) -> None:
+        """Release the archive, if the steps end before `compute`."""
+        self._source_input.close()
 
     def run(self, request: StepRequest) -> Report:
         """Run one step."""
@@ -86,9 +97,13 @@ class StageSteps:
 
     # --- mark
 
-    def _mark(self, _: StepRequest) -> Report:
+    def _mark(self, request: StepRequest) -> Report:
         job, report = self._job, Report()
         report.grid = grid_of(job.spec.window_s, os.environ) if job.spec.window_s else None
+        self.close()
+        for delivery, _ in self._targets if request.may_shorten else ():
+            arrivals = delivery.arrived(self._snapshot(), self._marked)
+            report.arrived_ms = min(report.arrived_ms, _oldest_ms(arrivals, request.range))
         self._targets.clear()
         self._deliveries.clear()
         for route in () if job.spec.raw else self._routes:  # raw payloads are committed together with their results
@@ -105,31 +120,27 @@ class StageSteps:
                 report.closed_ms = max(report.closed_ms, delivery.closed_ms)
             self._deliveries.append(delivery)
         self._topics = [(route, _ends_of_topic(route)) for route in self._routes if route.target.in_kafka]
-        self._marked = self._snapshot()
         if job.input_fd is None:
-            report.oldest_record_ms, report.complete_from_ms, report.doubts = self._coverage()
+            report.input = self._source_input.open()
+            report.warnings += self._source_input.warnings
+        self._marked = self._snapshot()
         for delivery in self._deliveries:
-            for records in delivery.pending(self._marked):
-                report.pending_ms = min([report.pending_ms, *map(_time_of, records)])
+            report.pending_ms = min(report.pending_ms, _oldest_ms(delivery.pending(self._marked), ALL_TIME))
         return report
-
-    def _coverage(self) -> Coverage:
-        if self._archive is not None:
-            self._archive.ends_in(self._marked)
-            return self._archive.coverage()
-        if "compact" in self._client.topic_configs(self._source.name).get("cleanup.policy", ""):
-            message = f"cannot recompute: {self._source.name} is compacted, so it lacks earlier records"
-            raise Refused(message, hint="use `hw stage replay`, or --archive")
-        return self._marked.coverage()
 
     # --- settle
 
     def _settle(self, request: StepRequest) -> Report:
-        source, deadline = self._snapshot(), time.monotonic() + SETTLE_S
+        source, began_at = self._snapshot(), time.monotonic()
         for delivery in self._deliveries:
             while self._affects(delivery.route, delivery.pending(source), request.range):
                 name, target = self._job.name, delivery.route.target.shown
-                if time.monotonic() > deadline:
+                waited_s = time.monotonic() - began_at
+                if request.may_shorten and waited_s > min(SHORTEN_S, SETTLE_S):
+                    pending_ms = _oldest_ms(delivery.pending(source), request.range)
+                    if pending_ms < NEVER_MS:
+                        return Report(pending_ms=pending_ms)
+                if waited_s > SETTLE_S:
                     hint = f"choose an earlier --until, or wait for its backlog, window or file; see `hw why {name}`"
                     raise Refused(f"cannot recompute: {name} has not finished this range for {target}", hint=hint)
                 self._progress(f"waiting for the live stage to finish the range for {target}")
@@ -168,10 +179,11 @@ class StageSteps:
                     first_reason = first_reason or reason
 
         self._spool.clear()
-        with self._runner(emit) as runner:
-            for records in self._counted(self._input(period), "read"):
+        self._first_times.clear()
+        with closing(self._source_input), self._runner(emit) as runner:
+            for records in self._counted(self._input(period, request), "read"):
                 report.oldest_record_ms = min([report.oldest_record_ms, *map(_time_of, records)])
-                self._note_keys(records)
+                self._note_keys(records, request.warm_from_ms)
                 runner.feed(job.name, records if job.needs_history else period.select(records))
             runner.finish()
             for warning in runner.warnings.values():
@@ -182,18 +194,29 @@ class StageSteps:
             report.warnings.append(f"{job.name} fails on {pluralize(rejected_count, 'record')}: {first_reason}")
         return report
 
-    def _input(self, period: TimeRange) -> Iterator[list[Record]]:
-        if self._job.input_fd is not None:
-            yield from Spool(descriptor_of(self._job.input_fd)).read(self._source.name)
-        elif self._archive is not None:
-            yield from self._archive.read(period)
-            yield from self._marked.merged(self._archive.ends_in(self._marked))
+    def _input(self, period: TimeRange, request: StepRequest) -> Iterator[list[Record]]:
+        job = self._job
+        scratch = Path(job.scratch) if os.access(job.scratch, os.W_OK) else None
+        if job.input_fd is None:
+            records = self._source_input.read(self._marked, period, scratch, archive=request.reads_archive)
         else:
-            yield from self._marked.merged(self._marked.first_offsets(period))
+            records = chain.from_iterable(Spool(descriptor_of(job.input_fd)).read(self._source.name))
+        if self._state.names:
+            records = sorted_records(records, self._state_order(), scratch)
+        while chunk := list(islice(records, CHUNK_RECORDS)):
+            yield chunk
 
-    def _note_keys(self, records: Sequence[Record]) -> None:
+    def _state_order(self) -> Callable[[Record], int]:
+        """The query sees the time that `fields` read from the payload."""
+        reading = replace(self._job.spec, sql="")
+        if keeps_time(reading):
+            return order_ms
+        fields = transform_of(reading, "")
+        return lambda record: order_ms([*fields.apply(self._source.name, 0, [record]).records, record][0])
+
+    def _note_keys(self, records: Sequence[Record], from_ms: int) -> None:
         if self._state.names and len(self._first_times) < KEYS_MAX:
-            for record in records:
+            for record in TimeRange(from_ms).select(records):
                 self._first_times.setdefault(record.key, record.timestamp_ms)
 
     def _store(self, output: Output) -> None:
@@ -215,11 +238,13 @@ class StageSteps:
     def _compare(self, request: StepRequest) -> Report:
         name, period = self._job.name, request.range
         report = Report(doubts=self._state_doubts(period) if request.is_truncated else [])
+        report.is_cold = bool(report.doubts)
         report.doubts += self._split_windows(request)
         for delivery, target in self._targets:
             shown = delivery.route.target.shown
             before, after = target.count(period), self._count_results(delivery.route, period)
-            report.replacements.append(Replacement(name, shown, before.total, after.total))
+            sums = compare_sums(target.sums(period), self._results(delivery.route, period))
+            report.replacements.append(Replacement(name, shown, before.total, after.total, sums=sums))
             missing = before.rows_missing_from(after)
             if missing and self._has_arrivals(delivery, period):
                 report.overtaken.append(shown)
@@ -271,6 +296,10 @@ class StageSteps:
 
     def _has_arrivals(self, delivery: LiveDelivery, period: TimeRange) -> bool:
         return self._affects(delivery.route, delivery.arrived(self._snapshot(), self._marked), period)
+
+
+def _oldest_ms(chunks: Iterable[list[Record]], period: TimeRange) -> int:
+    return min((record.timestamp_ms for records in chunks for record in period.select(records)), default=NEVER_MS)
 
 
 def _ends_of_topic(route: Route) -> dict[int, int]:

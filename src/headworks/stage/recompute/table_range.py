@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
 from headworks.connectors.table_targets import FROM_SOURCE, is_table_pattern
@@ -22,6 +23,7 @@ from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 
 REJECTED_MAX = 1000  # each costs several statements while the table is locked
+_NUMERIC = re.compile(r"|any|(tiny|small|big)?int(eger|\d)?|real|float\d?|double.*|numeric.*|decimal.*", re.IGNORECASE)
 FROM_SECONDS = 'cast(round("time" * 1000) as bigint)'
 
 
@@ -67,6 +69,17 @@ class TableRange:
         with closing(self._database):
             self._begin()
             return self._count(period)
+
+    def sums(self, period: TimeRange) -> dict[str, float]:
+        with closing(self._database) as database, suppress(Refused):  # a sum may overflow
+            self._begin()
+            names = [column.name for column in self._schema.table.columns.values() if _NUMERIC.fullmatch(column.type)]
+            if names and self._time_ms():
+                where, bounds = self._where(period)
+                terms = ", ".join(f"sum(cast({database.name(name)} as double precision))" for name in names)
+                (totals,) = database.select(f"select {terms} from {self._name} {where}", bounds)
+                return {name: float(total) for name, total in zip(names, totals, strict=True) if total is not None}
+        return {}
 
     def replace(self, request: StepRequest, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
         self._rejections.clear()

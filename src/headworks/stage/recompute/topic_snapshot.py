@@ -5,14 +5,11 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterator, Mapping
 from functools import partial
-from itertools import chain, islice
+from itertools import chain
 from operator import attrgetter
-from typing import NamedTuple
 
-from headworks.errors import Conflict, Refused, Unavailable
-from headworks.stage.recompute.messages import OVERTAKEN
-from headworks.stage.recompute.ranges import NEVER_MS, TimeRange
-from headworks.stage.recompute.spool import CHUNK_RECORDS
+from headworks.errors import Refused, Unavailable
+from headworks.stage.recompute.ranges import TimeRange
 from headworks.streams.client.dead_letters import for_group, has_redriven, is_copy
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch
 from headworks.streams.client.topic_lookup import id_of
@@ -20,16 +17,7 @@ from headworks.streams.log.producer_state import TRANSACTIONAL
 from headworks.streams.log.record_batch import Record
 
 WAIT_MS = 1000
-FIRST_RECORDS = 3  # deleted records are presumed to be no newer than the newest of these, some of which may be late
 _NO_READER = "recompute.to."  # a stage for which nothing was redriven, because it reads the originals
-
-
-class Coverage(NamedTuple):
-    """The history that an input has; see `Report`."""
-
-    oldest_ms: int
-    complete_from_ms: int
-    doubts: list[str]
 
 
 class TopicSnapshot:
@@ -45,39 +33,15 @@ class TopicSnapshot:
         offsets = self._client.offsets([(self.name, number) for number in range(self._count)], time_ms)
         return {number: offset for (_, number), offset in offsets.items()}
 
-    def first_offsets(self, period: TimeRange) -> dict[int, int]:
-        """Where to start reading for a range. Raises Conflict if retention may have reached it since the snapshot."""
-        offsets, starts = self.offsets_at(period.start_ms), self.offsets_at(START)
-        if any(self.starts[number] < starts[number] >= offset for number, offset in offsets.items()):
-            raise Conflict(f"cannot recompute: {self.name} has just deleted records", hint="try again", code=OVERTAKEN)
-        return offsets
-
-    def coverage(self) -> Coverage:
-        """The time from which the topic has all records."""
-        oldest_ms, complete_from_ms, doubts = NEVER_MS, 0, list[str]()
-        for number, start in self.starts.items():
-            records = islice(chain.from_iterable(self.read(number, start)), CHUNK_RECORDS)
-            times_ms = [record.timestamp_ms for record in records]
-            oldest_ms = min([oldest_ms, *times_ms])
-            if start and times_ms:
-                complete_from_ms = max(complete_from_ms, max(times_ms[:FIRST_RECORDS]) + 1)
-            elif start:
-                doubts.append(f"all records of partition {number} of {self.name} have been deleted")
-        if oldest_ms == NEVER_MS:
-            raise Refused(f"cannot recompute: {self.name} has no records", hint="if it has an archive, add --archive")
-        return Coverage(oldest_ms, complete_from_ms, doubts)
-
     def read(self, partition: int, offset: int, group: str = _NO_READER) -> Iterator[list[Record]]:
         """The records of a partition from an offset on, as a group receives them."""
         for _, records in self._batches(partition, offset, group):
             yield records
 
-    def merged(self, offsets: Mapping[int, int]) -> Iterator[list[Record]]:
+    def merged(self, offsets: Mapping[int, int]) -> Iterator[Record]:
         """Merging by time keeps the records of a key in order even if added partitions have moved the key."""
         partitions = [chain.from_iterable(self.read(number, offsets[number])) for number in sorted(offsets)]
-        records = heapq.merge(*partitions, key=attrgetter("timestamp_ms"))
-        while chunk := list(islice(records, CHUNK_RECORDS)):
-            yield chunk
+        yield from heapq.merge(*partitions, key=attrgetter("timestamp_ms"))
 
     def times_of_results(self, period: TimeRange) -> Iterator[int]:
         """The timestamps in a range. Raises Refused for a record outside a transaction, which no stage has written."""

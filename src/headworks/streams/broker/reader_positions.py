@@ -87,6 +87,12 @@ class ReaderPositions:
                 offsets.setdefault(f"{TRIGGER_GROUP}{unit}", partition.log_start)
         return offsets
 
+    def archived_in(self, partition: Partition) -> list[int]:
+        """The offsets of `needed_in` that belong to a stage with an archive."""
+        archives = {name for name, stage in self.declared.stages.items() if stage.is_archive}
+        needed = self.needed_in(partition) if archives else {}
+        return [offset for group, offset in needed.items() if (stage_of_group(group) or group) in archives]
+
 
 def topic_of(partition: Partition) -> str:
     """The name of a partition's topic."""

@@ -13,6 +13,8 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import pairwise
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
 
 import msgspec
 from msgspec.structs import replace
@@ -25,14 +27,24 @@ from headworks.model.stages import stage_of_group
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.reader_positions import ReaderPositions, topic_of
 from headworks.streams.declared_readers import REDRIVE_GROUP
+from headworks.streams.log.deleted_spans import StagePositions
 from headworks.streams.log.log import Log
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.retention import Readers, count_records, segment_age_ms, segments_from
+from headworks.streams.log.segments import ANY
 from headworks.streams.retention_report import RISK_FRACTION, Loss, RetentionReport, Risk, read_report
 
 LOSSES_MAX = 1000  # (group, topic) pairs; the least recently reported are evicted first
 RISK_BATCHES_MAX = 10  # enough to tell unread records from trailing transaction markers
 DEAD_LETTER_SUFFIX = ".dlq"
+ARCHIVE_WAIT_MS_MIN, ARCHIVE_WAIT_MS_MAX = 15_000, 60_000  # a running archive checks `expiring_offset` every 5 seconds
+
+
+class _ArchiveWait(NamedTuple):
+    """Retention waits only once until the archive has reached `end`, so a stopped or slow one cannot fill the disk."""
+
+    since_ms: int
+    end: int
 
 
 class ReaderRetention(Readers):
@@ -44,6 +56,7 @@ class ReaderRetention(Readers):
         with suppress(OSError):
             self._stored = read_report(log.home)
         self.report = self._stored
+        self._waits = WeakKeyDictionary[Partition, _ArchiveWait]()
 
     def needed_from(self, partition: Partition) -> int | None:
         """The first offset that a declared reader needs, if the topic has the default retention."""
@@ -51,6 +64,23 @@ class ReaderRetention(Readers):
             return None
         self._positions.refresh()
         return min(self._positions.needed_in(partition).values(), default=None)
+
+    def stage_positions(self, partition: Partition) -> StagePositions:
+        self._positions.refresh()
+        with suppress(Error):
+            offsets = {offset for group, offset in self._positions.all_in(partition).items() if stage_of_group(group)}
+            return StagePositions(offsets, min(self._positions.archived_in(partition), default=ANY))
+        return StagePositions()
+
+    def awaits_archive(self, partition: Partition, end: int, now_ms: int) -> bool:
+        archived = self.stage_positions(partition).archived
+        if archived >= end:
+            return False
+        wait = self._waits.get(partition)
+        if wait is None or archived >= wait.end:
+            wait = self._waits[partition] = _ArchiveWait(now_ms, partition.last_stable_offset)
+        wait_ms = min(max(partition.settings.retention_ms, ARCHIVE_WAIT_MS_MIN), ARCHIVE_WAIT_MS_MAX)
+        return 0 <= now_ms - wait.since_ms < wait_ms
 
     def before_deletion(self, partition: Partition, start: int) -> None:
         """Record the unread records before `start` as lost. Corrupt offsets must not disable a size limit."""
@@ -111,6 +141,24 @@ class ReaderRetention(Readers):
                 path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 files.replace(path, msgspec.json.encode(self.report), durable=bool(self.report.losses))
                 self._stored = self.report
+
+
+def expiring_offset(partition: Partition, now: Moment) -> int:
+    """A reader that buffers records should write them if its stored position is lower.
+
+    The active segment is rolled before it is deleted, so only its first record counts. A stream of old timestamps then
+    causes two writes for each segment.
+    """
+    settings, segments = partition.settings, partition.segments
+    offset, newer_bytes = partition.log_start, partition.size_bytes
+    for base, end in pairwise([*segments.bases, min(segments.active.base_offset + 1, partition.end)]):
+        newer_bytes -= segments.size_of(base)
+        is_near_size = 0 <= settings.retention_bytes * RISK_FRACTION < newer_bytes
+        is_near_time = 0 <= settings.retention_ms * RISK_FRACTION < segment_age_ms(partition, base, now)
+        if not settings.delete or not (is_near_size or is_near_time):
+            break
+        offset = max(offset, end)
+    return offset
 
 
 def _is_near_time_limit(partition: Partition, first: int, now: Moment) -> bool:

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from headworks.errors import Error
+from headworks.foundation.timeline import timeline_of
 from headworks.streams.broker.fetch import epoch_error
 from headworks.streams.broker.pending_request import PendingRequest, handles
+from headworks.streams.broker.reader_retention import expiring_offset
 from headworks.streams.log.log import Log
+from headworks.streams.log.partition import Partition
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.error_codes import code_for_reader, code_of
 from headworks.streams.protocol.records import DeleteRecords, ListOffsets, OffsetForLeaderEpoch
@@ -50,11 +55,23 @@ class RecordHandler:
                 match = partition.newest() if newest else partition.offset_at(request.timestamp_ms, isolation=isolation)
                 if match:
                     response.timestamp_ms, response.offset = match
+            if request.with_deletions and isinstance(partition, Partition):
+                self._describe_deletions(name, partition, response)
             if response.offset >= 0:
                 response.leader_epoch = partition.leader_epoch
         except Error as error:
             response.error = code_for_reader(error)
         return response
+
+    def _describe_deletions(
+        self, name: str, partition: Partition, response: ListOffsets.Response.Topic.Partition
+    ) -> None:
+        response.deleted = [
+            response.Deleted(**span._asdict()) for span in partition.deleted.before(partition.log_start)
+        ]
+        if not self._log.topic(name).has_default_retention:  # which waits for its readers
+            with suppress(OSError):  # damage is reported elsewhere
+                response.expiring = expiring_offset(partition, timeline_of(self._log.home).now())
 
     @handles(DeleteRecords)
     def delete_records(self, pending: PendingRequest) -> DeleteRecords.Response:

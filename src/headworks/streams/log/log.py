@@ -397,6 +397,7 @@ class Log:
             if removal_error and not topic.internal:
                 raise removal_error  # an empty replacement would reuse offsets
             partition = Partition(directory, self._settings(topic), self._request_sync, internal=topic.internal)
+            partition.stage_positions = lambda: self.readers.stage_positions(partition)
             partition.damage |= {-1: removal_error} if removal_error else {}
         except OSError as error:
             if is_exhausted(error):

@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from headworks.errors import Corrupt, Error, NotFound, Refused, Unavailable
+from headworks.streams.log.deleted_spans import DeletedSpans, StagePositions
 from headworks.streams.log.isolation import COMMITTED, UNCOMMITTED, Fetched, visible_records
 from headworks.streams.log.joined_writes import (
     WRITE_BYTES_MAX,
@@ -61,6 +62,7 @@ class Partition:
         self.sync_requested = False  # queued for the sync thread
         self.rolled = False  # a segment was rolled since the last `Log.advance`
         self.in_use = True  # see `open_files.py`
+        self.stage_positions: Callable[[], StagePositions] = StagePositions
         self._request_sync = request_sync
         self._waiting, self._waiting_for_disk = WaitingCalls(), WaitingCalls()
         self.disk = PartitionSync(directory, lambda: self._written)
@@ -90,6 +92,7 @@ class Partition:
         self._flushed = self._written
         self.state = PartitionState.load(directory, self.segments, inventory)
         self.log_start = max(self.state.log_start, self.segments.bases[0])
+        self.deleted = DeletedSpans(directory, self.log_start)
         self._hw = self._stable = (0, LogPosition(-1, 0))
         end_position = self.segments.end_position
         is_synced = point and (point.base_offset, point.synced) == end_position
@@ -495,7 +498,7 @@ class Partition:
             raise self._out_of_range(before)
         try:
             if before > self.log_start:
-                self.state.start_at(before)
+                self._store_start(before)
                 self.log_start = before
             self.drop_unused_segments()  # first, in case the next segment needs their inodes
             if self.log_start == self.end and self.size_bytes:
@@ -510,11 +513,18 @@ class Partition:
         """Remove segments that lie before the start of the log."""
         bases = self.segments.bases
         self.save_state()  # the state cannot be replayed from deleted segments
-        self.state.start_at(self.log_start)  # first, or they would be reported as lost
+        self._store_start(self.log_start)  # first, or they would be reported as lost
         while len(bases) > 1 and bases[1] <= self.log_start and bases[0] < self.safe_base:
             self.state.counts.pop(bases[0], None)
             self.damage.pop(bases[0], None)
             self.segments.drop(bases[0])
+        self.deleted.save()  # the disk may have been full
+
+    def _store_start(self, offset: int) -> None:
+        offsets = range(max(self.state.log_start, self.segments.bases[0]), offset)
+        if offsets and not self.internal:
+            self.deleted.add(offsets, self.segments, self.state.producers, self.stage_positions())
+        self.state.start_at(offset)
 
     def check_files(self) -> None:
         """Detect removed files, and close the partition if they cannot be rewritten."""

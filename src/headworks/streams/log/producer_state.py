@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import deque
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Any, NamedTuple
 
 from headworks.errors import Refused
@@ -207,6 +207,18 @@ class ProducerStates:
     def transactions(self) -> list[OpenTransaction]:
         """The open transactions, oldest first."""
         return list(self._open.values())
+
+    def abort_test(self, offsets: range) -> Callable[[BatchHeader], bool]:
+        """A function that returns whether a batch within these offsets belongs to an aborted transaction."""
+        aborted = [txn for txn in self.aborted if txn.last_offset >= offsets.start and txn.first_offset < offsets.stop]
+
+        def is_aborted(header: BatchHeader) -> bool:
+            return bool(header.attributes & TRANSACTIONAL) and any(
+                txn.producer_id == header.producer_id and txn.first_offset <= header.base_offset <= txn.last_offset
+                for txn in aborted
+            )
+
+        return is_aborted
 
     def aborted_in(self, first: int, end: int) -> list[tuple[int, int]]:
         """The (producer id, first offset) of each aborted transaction that overlaps `first` up to `end`."""

@@ -11,8 +11,9 @@ from itertools import islice
 
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE
 from headworks.foundation.timeline import Moment
+from headworks.streams.log.deleted_spans import StagePositions
 from headworks.streams.log.partition import Partition
-from headworks.streams.log.producer_state import CONTROL, TRANSACTIONAL
+from headworks.streams.log.producer_state import CONTROL
 from headworks.streams.log.segments import ANY
 
 GRACE_MS = 5 * 60 * 1000  # records that were already old when written stay this long, or `retention.ms` if shorter
@@ -26,6 +27,14 @@ class Readers:
         """The first offset that must outlive the time limit; None if there is no such offset."""
         return None
 
+    def stage_positions(self, partition: Partition) -> StagePositions:
+        """The positions at which deleted records are divided into spans."""
+        return StagePositions()
+
+    def awaits_archive(self, partition: Partition, end: int, now_ms: int) -> bool:
+        """Whether the expired records below `end` stay a little longer, because an archive may be buffering them."""
+        return False
+
     def before_deletion(self, partition: Partition, start: int) -> None:
         """Called before the records below `start` are deleted."""
 
@@ -38,6 +47,7 @@ def apply_retention(partition: Partition, now_ms: int, now: Moment | None = None
     now = now or Moment.at(now_ms / 1000)
     segments = partition.segments
     partition.state.producers.forget(log_start=partition.log_start, now_ms=now_ms, now=now)
+    partition.deleted.save()
     if partition.cleaning:
         return 0
     has_unused_segments = len(segments.bases) > 1 and segments.bases[1] <= partition.log_start
@@ -71,6 +81,8 @@ def apply_retention(partition: Partition, now_ms: int, now: Moment | None = None
     removed = apply_size_limit(partition, readers)
     while (oldest := segments.oldest) < partition.safe_base and is_expired(oldest):
         if is_in_grace_period(oldest) or is_needed(segments.bases[1]):
+            break
+        if readers.awaits_archive(partition, segments.bases[1], now_ms):
             break
         _drop_first(partition, readers)
         removed += 1
@@ -114,15 +126,11 @@ def count_records(partition: Partition, first: int, end: int, batches_max: int =
         return 0
     segments = partition.segments
     count = 0
-    aborted = [txn for txn in partition.state.producers.aborted if txn.last_offset >= first and txn.first_offset < end]
+    is_aborted = partition.state.producers.abort_test(range(first, end))
     for _, header in islice(segments.headers(segments.locate(first, ANY)), batches_max):
         if header.base_offset >= end:
             return count
-        is_aborted = header.attributes & TRANSACTIONAL and any(
-            txn.producer_id == header.producer_id and txn.first_offset <= header.base_offset <= txn.last_offset
-            for txn in aborted
-        )
-        if not header.attributes & CONTROL and not is_aborted:
+        if not header.attributes & CONTROL and not is_aborted(header):
             count += min(header.records, header.last_offset + 1 - first)
         first = header.last_offset + 1
     return count + max(0, end - first)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from headworks.streams.protocol.api import Api
-from headworks.streams.protocol.fields import Message, int8, int16, int32, int64, many, text
+from headworks.streams.protocol.fields import Message, boolean, int8, int16, int32, int64, many, text
 
 
 class ListOffsets(Api, key=2, versions=(1, 8), flexible=6):
@@ -15,6 +15,9 @@ class ListOffsets(Api, key=2, versions=(1, 8), flexible=6):
 
     `COUNT` is a Headworks extension for `hw topic ls` that returns the number of records. Offsets cannot provide it,
     because transaction markers occupy offsets and compaction leaves gaps.
+
+    `with_deletions` is another extension, in a tag that Kafka skips. The response then has the spans of
+    `log/deleted_spans.py`, and the offset below which records will expire soon.
 
     Omitted: version 9 and later (tiered storage).
     """
@@ -28,6 +31,7 @@ class ListOffsets(Api, key=2, versions=(1, 8), flexible=6):
                 number: int = int32()
                 leader_epoch: int = int32(since=4, default=-1)
                 timestamp_ms: int = int64()
+                with_deletions: bool = boolean(since=6, default=False, tag=10_000)
 
             name: str = text()
             partitions: list[Partition] = many(Partition)
@@ -39,11 +43,21 @@ class ListOffsets(Api, key=2, versions=(1, 8), flexible=6):
     class Response(Message):
         class Topic(Message):
             class Partition(Message):
+                class Deleted(Message):
+                    first: int = int64()
+                    end: int = int64()
+                    oldest_ms: int = int64()
+                    newest_ms: int = int64()
+                    records: int = int64()
+                    is_exact: bool = boolean()
+
                 number: int = int32()
                 error: int = int16(default=0)
                 timestamp_ms: int = int64(default=-1)
                 offset: int = int64(default=-1)
                 leader_epoch: int = int32(since=4, default=-1)
+                deleted: list[Deleted] = many(Deleted, since=6, default=(), tag=10_000)
+                expiring: int = int64(since=6, default=-1, tag=10_001)
 
             name: str = text()
             partitions: list[Partition] = many(Partition)

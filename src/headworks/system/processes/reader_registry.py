@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from headworks.connectors.table import ARCHIVE_KINDS, connectors_of
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
 from headworks.home import Layout
@@ -35,7 +36,10 @@ def declared_readers(units: Iterable[UnitSpec], before: DeclaredReaders, *, shar
         if (stage := unit.stage) is not None:
             name, digest = stage.position_name(unit.app, unit.name), targets_digest(stage)
             groups = known.groups if (known := before.stages.get(name)) and known.digest == digest else ()
-            stages[name] = DeclaredStage(_source_topic(stage, shared, own), len(stage.targets), groups, digest)
+            is_archive = any(address.kind in ARCHIVE_KINDS for _, address, _ in connectors_of(stage))
+            stages[name] = DeclaredStage(
+                _source_topic(stage, shared, own), len(stage.targets), groups, digest, is_archive
+            )
             names[name] = unit.full_name
         topics = {trigger.topic for trigger in unit.triggers if isinstance(trigger, Data) and trigger.absent_s is None}
         if topics and (shared if is_triggered_by_shared(unit) else own):

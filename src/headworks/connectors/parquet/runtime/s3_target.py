@@ -20,6 +20,7 @@ import time
 import uuid
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import pyarrow as pa
@@ -36,6 +37,7 @@ from headworks.history.files.lineage import DATES, date_counts
 from headworks.history.files.origin import stage_origin
 from headworks.history.files.original_files import Head, RecordBuffer
 from headworks.history.files.parquet_columns import Columns
+from headworks.history.files.recorded_gaps import RecordedGaps
 from headworks.model.positions import Position
 from headworks.model.stages import Address
 from headworks.stage.route import Route
@@ -85,6 +87,7 @@ class S3Target(ParquetTarget):
     def load(self) -> dict[int, Position]:
         """Read the stored positions without fencing. If `last` was deleted, the newest file has them."""
         self._number, self.written, self._schema = 0, {}, Columns(pa.schema([])).schema
+        self._recorded = RecordedGaps()
         data, self._etag = self._bucket.read(self._head)
         if self._etag:
             self._resume_from(io.BytesIO(data), self._head, 0)
@@ -152,6 +155,7 @@ def create_target(route: Route) -> S3Target:
     name, every_s = file_settings(route)
     target = S3Target(Bucket(route.target), name, every_s, route.stopping, by_date=by_date)
     target.maintenance = Maintenance(route, BucketStorage(Bucket(route.target), TAG.sub("", name)), every_s)
+    target.source_client = partial(route.client, route.source)
     target.origin = stage_origin(route.spec)
     return target
 

@@ -18,6 +18,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -29,9 +30,10 @@ from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.errors import Conflict, Unavailable
 from headworks.foundation import files
 from headworks.foundation.durations import duration
+from headworks.history.coverage import joined
 from headworks.history.files.handshake import Handshake
 from headworks.history.files.lineage import POSITIONS
-from headworks.history.files.origin import ORIGIN, stage_origin
+from headworks.history.files.origin import NO_TOPIC, ORIGIN, stage_origin
 from headworks.history.files.original_files import (
     BYTES_MAX,
     RECORDS_MAX,
@@ -40,13 +42,16 @@ from headworks.history.files.original_files import (
     file_prefix,
 )
 from headworks.history.files.parquet_columns import Columns
+from headworks.history.files.recorded_gaps import RECORDED_GAPS, RECORDED_GAPS_MAX, RecordedGaps
 from headworks.history.files.storage import DirectoryStorage
+from headworks.history.topic_coverage import TopicCoverage
 from headworks.model.positions import Position
 from headworks.model.stages import Address
 from headworks.native.files import open_descriptor
 from headworks.native.locks import lock_file
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
+from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
 
 EVERY_S = 3600.0
@@ -70,6 +75,8 @@ class ParquetTarget:
         self._positions: dict[int, Position] = {}
         self._stored: dict[int, Position] = {}  # in a file
         self._buffer, self._since = RecordBuffer(), 0.0
+        self._recorded = RecordedGaps()
+        self.source_client: Callable[[], KafkaClient] | None = None
         self.maintenance: Maintenance | None = None
         self.origin = ""
         self._handshake: Handshake | None = Handshake(DirectoryStorage(self._directory, TAG.sub("", name)))
@@ -95,6 +102,7 @@ class ParquetTarget:
                 int(match[1]) for name in os.listdir(self._directory) if (match := self._pattern.fullmatch(name))
             ]
             self._number, self.written, self._schema = 0, {}, Columns(pa.schema([])).schema
+            self._recorded = RecordedGaps()
             if self._last.exists():
                 self._resume_from(self._last, self._last.name, 0)
             if max(numbers, default=0) > self._number:
@@ -125,16 +133,32 @@ class ParquetTarget:
                 int(partition): Position(*fields) for partition, fields in json.loads(metadata[POSITIONS]).items()
             }
             self._number = number or int(metadata[NUMBER])
+            self._recorded = RecordedGaps.of(schema)
         except (ValueError, KeyError) as error:
             problem = f"cannot resume writing to {self._shown}: {name} is corrupt or was not written by this stage"
             raise Conflict(problem, hint="move the file out of the directory") from error
         self._schema = schema
+
+    def note_move(self, source: str, places: Mapping[int, Position]) -> None:
+        """Record the gap up to these positions with the next commit."""
+        offsets = {number: position.offset for number, position in places.items()}
+        gaps = self._recorded.gaps
+        if self.source_client is None or self.origin == NO_TOPIC or not (gaps or any(offsets.values())):
+            return
+        with self.source_client() as client:
+            topic = TopicCoverage(client, source)
+            if all(at.note == topic.id for at in self._positions.values()):
+                gaps = [gap for gap in gaps if not topic.refills(gap, {**self._positions, **places})]
+            added = topic.passed_over(self._positions, offsets, self._recorded.reached_ms)
+        self._recorded.gaps = joined([*gaps, *added], RECORDED_GAPS_MAX)
 
     def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
         if records and self.maintenance:
             self.maintenance.start()
         if not self._buffer.count:
             self._since = time.monotonic()
+        if records:
+            self._recorded.reached_ms = min(records[-1].timestamp_ms, round(time.time() * 1000))
         self._buffer.add(records)
         self._positions |= places
         if not self._buffer.count:  # reading these records again would make no row either
@@ -164,7 +188,12 @@ class ParquetTarget:
             self._store(self._schema.with_metadata(self._metadata(self._number)))
 
     def _metadata(self, number: int) -> dict[bytes, str]:
-        return {POSITIONS: json.dumps(self._positions), NUMBER: str(number), ORIGIN: self.origin}
+        return {
+            POSITIONS: json.dumps(self._positions),
+            NUMBER: str(number),
+            ORIGIN: self.origin,
+            RECORDED_GAPS: self._recorded.text,
+        }
 
     def _store(self, schema: pa.Schema) -> None:
         """Write the hidden file."""
@@ -240,6 +269,7 @@ def create_target(route: Route) -> ParquetTarget:
     name, every_s = file_settings(route)
     target = ParquetTarget(route.target.place, name, every_s, route.stopping)
     target.maintenance = Maintenance(route, DirectoryStorage(Path(route.target.place), TAG.sub("", name)), every_s)
+    target.source_client = partial(route.client, route.source)
     target.origin = stage_origin(route.spec)
     return target
 

@@ -1,0 +1,315 @@
+"""Backfills, backlogs and lost records, with a real broker and live stages that the test steps by hand."""
+
+from __future__ import annotations
+
+import json
+import random
+import shutil
+from contextlib import contextmanager
+from operator import attrgetter
+from pathlib import Path
+
+import pytest
+
+from headworks.connectors.parquet.runtime import maintenance
+from headworks.errors import Error, Refused
+from headworks.history import record_sort, topic_coverage
+from headworks.history.archives import directory_history
+from headworks.history.coverage import Coverage, Gap, joined
+from headworks.history.files.file_names import DAY_MS
+from headworks.history.files.merging import Merge
+from headworks.history.files.row_groups import ANY_TIME
+from headworks.history.topic_chunks import records_in
+from headworks.model.positions import Position
+from headworks.stage.interface import move_position
+from headworks.stage.recompute import steps
+from headworks.stage.recompute.messages import ColumnSum
+from headworks.stage.recompute.ranges import TimeRange
+from headworks.streams.client.connect import connect
+from headworks.streams.client.deletions import deletions_of
+from headworks.streams.log.record_batch import Record
+from support.broker_server import running
+from support.recomputes import FILES, SUM, TABLE, TENFOLD, Pipeline, at, rows
+from support.stages import catch_up, stages_by_hand
+
+HOUR, DAY = 60, 1440  # in minutes
+FIRST = -10 * DAY
+DELTA = "select counter_delta(n) as n from records"
+
+
+class Plant(Pipeline):
+    def readings(self, pairs, key=b"k"):
+        records = [Record(key, json.dumps({"n": n}).encode(), (), at(FIRST + minute)) for minute, n in pairs]
+        self.client.producer().append(self.source, records)
+
+    def archive(self, **settings):
+        """Start the archive, or let it catch up."""
+        self.stage("parquet:archive/", "", "archive", **settings)
+        self.live["archive"]._measure_backlog(at_once=True)
+        return self.live["archive"]
+
+    def stop_archive(self):
+        self.live.pop("archive")._close()
+
+    @contextmanager
+    def snapshot(self):
+        group = f"main.archive{self.id}.to.parquet.archive"
+        with directory_history("archive", group, self.source, self.client, self.source) as snapshot:
+            yield snapshot
+
+    def history(self):
+        """The values in time order, and the gaps."""
+        with self.snapshot() as snapshot:
+            days = snapshot.days(ANY_TIME, records_in(self.client, snapshot.topic_parts(self.client, self.source)))
+            return [json.loads(record.value)["n"] for day in days for record in day.records()], snapshot.gaps(ANY_TIME)
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("broker")) as server:
+        yield str(server.address)
+
+
+@pytest.fixture
+def plant(broker, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(steps, "SETTLE_S", -1.0)
+    monkeypatch.setattr(maintenance, "POLL_S", 0.001)
+    monkeypatch.setattr(
+        maintenance.Maintenance, "_prepare", lambda _, storage, files, lock: Merge(storage, files).prepare()
+    )
+    with connect(broker) as client, stages_by_hand(broker, monkeypatch) as process:
+        yield Plant(client, process)
+
+
+def forget_deletions(monkeypatch):
+    """As with an external cluster."""
+
+    def without_spans(*arguments):
+        return {number: found._replace(spans=[]) for number, found in deletions_of(*arguments).items()}
+
+    monkeypatch.setattr(topic_coverage, "deletions_of", without_spans)
+
+
+@pytest.mark.parametrize("setup", ["archive", "unrecorded", "late archive", "no archive"])
+def test_a_second_import_does_not_destroy_the_totals(plant, monkeypatch, setup):
+    plant.readings((minute, 25) for minute in range(0, 7 * DAY, 6 * HOUR))
+    plant.stage(TABLE, SUM, window_s=86_400)
+    plant.step_until(TABLE, [100] * 6)
+    if is_archived := setup in ("archive", "unrecorded"):
+        plant.archive()
+    plant.expire()
+    plant.readings(((minute, 1) for minute in range(0, 7 * DAY, 6 * HOUR)), b"other")
+    if setup == "unrecorded":
+        forget_deletions(monkeypatch)
+    elif setup == "late archive":
+        plant.archive()
+    if is_archived:
+        assert plant.recompute().replacements[0].sums == [ColumnSum("n", 600, 624)]
+    else:
+        with pytest.raises(Refused, match="the input has a gap"):
+            plant.recompute()
+    assert rows(TABLE) == [104 if is_archived else 100] * 6
+
+
+def test_a_gap_is_known_while_the_archive_is_stopped_and_after_merges(plant):
+    def send(first, end):
+        plant.readings((hour * HOUR, 1) for hour in range(first, end))
+
+    send(0, 30)
+    plant.archive()
+    plant.stop_archive()
+    send(30, 49)
+    plant.stage(TABLE, SUM, window_s=86_400)
+    plant.step_until(TABLE, [24, 24])
+    plant.expire()
+    send(49, 97)
+    plant.step_until(TABLE, [24] * 4)
+    gap = Gap(at(FIRST + 30 * HOUR), at(FIRST + 48 * HOUR) + 1, "missed", 19)
+    for step in (lambda: None, plant.archive, lambda: plant.maintain("archive", "archive"), plant.archive):
+        step()
+        assert plant.history() == ([1] * 78, [gap])
+        with plant.snapshot() as snapshot:
+            assert "deleted 19 records" in snapshot.warning and not snapshot.gaps(range(gap.start_ms))
+            assert snapshot.coverage() == Coverage(at(FIRST), None, gap.end_ms, True)
+        with pytest.raises(Refused, match=r"the input has a gap from .* 06:00:00"):
+            plant.recompute(FIRST, archive=True)
+    assert "the range starts after a gap" in plant.recompute().warnings[0]
+    plant.recompute(FIRST, FIRST + DAY)
+    assert rows(TABLE) == [24] * 4
+    plant.recompute(FIRST, force=True)
+    assert rows(TABLE) == [24, 6, 23, 24]
+
+
+def test_an_unrecorded_loss_lies_between_its_neighbours_and_may_begin_earlier(plant, monkeypatch):
+    forget_deletions(monkeypatch)
+    plant.send(1, 3)
+    plant.archive()
+    plant.send(2, 5)
+    plant.stage(TABLE)
+    plant.expire()
+    plant.send(7)
+    plant.archive()
+    assert plant.history() == ([1, 3, 7], [Gap(at(3), at(7) + 1, "missed", None, False)])
+    with pytest.raises(Refused, match="may begin earlier"):
+        plant.recompute(1, 2)
+
+
+def test_deleted_markers_and_aborted_records_are_no_gap(plant):
+    plant.send(1)
+    plant.archive()
+    transaction = plant.client.transactions(plant.id)
+    transaction.append(plant.source, [Record(b"k", b"{}", (), at(2))])
+    transaction.abort()
+    plant.expire()
+    plant.archive()
+    assert plant.history() == ([1], [])
+
+
+def test_a_replay_that_skips_or_repeats_records_is_a_gap(plant):
+    def replay(offset):
+        delivery = plant.live["archive"]
+        move_position(delivery._target, plant.source, {0: Position(offset, delivery._positions[0].note)})
+        plant.archive()
+
+    plant.send(1)
+    plant.archive()
+    plant.send(2, 3)
+    replay(3)
+    assert plant.history() == ([1], [Gap(at(2), at(3) + 1, "skipped", 2)])
+    replay(1)
+    assert plant.history() == ([1, 2, 3], [])
+    replay(2)
+    assert plant.history() == ([1, 2, 3, 3], [Gap(0, at(3) + 1, "replayed")])
+    plant.stage(TABLE)
+    plant.recompute()  # the topic is complete
+    assert rows(TABLE) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("source", ["topic", "archive", "both"])
+def test_a_backlog_of_a_counter_is_booked_on_its_own_days(plant, source):
+    for day in (1, 2, 5, 3, 4, 6):
+        plant.readings([(day * DAY, 1000 + 10 * day)])
+        plant.stage(plant.middle, DELTA)
+        if (source, day) in (("both", 5), ("archive", 6)):
+            plant.archive()
+            plant.expire()
+    plant.stage(TABLE, "", "store", plant.middle)
+    assert 30 in rows(TABLE)
+    plant.recompute()
+    assert rows(TABLE) == [None, 10, 10, 10, 10, 10]
+
+
+def test_state_follows_the_time_in_the_payload(plant):
+    values = [{"at": at(n) // 1000, "n": 1000 + n} for n in (1, 4, 2)]
+    plant.client.producer().append(
+        plant.source, [Record(b"k", json.dumps(value).encode(), (), at(5)) for value in values]
+    )
+    plant.stage(plant.middle, DELTA, fields=(("time", "at"), ("n", "n")))
+    plant.stage(TABLE, "", "store", plant.middle)
+    plant.recompute()
+    assert rows(TABLE) == [None, 1, 2]
+
+
+def test_the_archive_is_read_only_if_the_topic_cannot_warm_the_state(plant):
+    plant.send(101, 102)
+    plant.archive()
+    plant.stage(plant.middle, DELTA)
+    plant.stage(TABLE, "", "store", plant.middle)
+    plant.expire()
+    plant.deliver(104, 108)
+    assert plant.recompute(108).archive_until_ms == 0
+    assert plant.recompute(104).archive_until_ms == at(102) + 1
+    assert rows(TABLE) == [None, 1, 2, 4]
+
+
+@pytest.mark.parametrize("is_merged", [False, True])
+def test_the_archive_has_the_records_of_a_recreated_topic(plant, is_merged):
+    plant.send(2)
+    plant.archive()
+    plant.client.delete_topic(plant.source)
+    plant.client.create_topic(plant.source, 1, {})
+    for number in (1, 3, 4):
+        plant.send(number)
+        plant.archive()
+    if is_merged:
+        plant.maintain("archive", "archive")
+    plant.stage(TABLE)
+    with pytest.raises(Refused, match="the topic has been replaced"):
+        plant.recompute(0)
+    plant.recompute(0, force=True)
+    assert rows(TABLE) == [1, 2, 3, 4]
+
+
+def test_an_unreadable_archive_is_ignored_unless_it_has_corrections(plant):
+    plant.send(1, 2)
+    plant.archive()
+    plant.stage(TABLE)
+    shutil.rmtree(Path("archive"))
+    corrected = {plant.source: [TimeRange(at(1), at(2))]}
+    assert "is not used" in plant.recompute(2, corrected=corrected).warnings[0]
+    with pytest.raises(Refused, match="loaded or corrected rows"):
+        plant.recompute(1, corrected=corrected)
+
+
+def test_a_buffered_import_is_written_when_the_retention_is_shortened(plant):
+    plant.client.change_configs(plant.source, {"retention.ms": str(400 * DAY_MS)})
+    delivery = plant.archive()
+    plant.readings((minute, 1) for minute in range(100))
+    delivery._step()
+    delivery._measure_backlog(at_once=True)
+    assert not list(Path("archive").glob("*.parquet"))
+    plant.client.change_configs(plant.source, {"retention.ms": str(2 * DAY_MS)})
+    delivery._measure_backlog(at_once=True)
+    plant.stop_archive()  # drops the buffer, like a crash
+    plant.expire()
+    assert plant.history() == ([1] * 100, [])
+
+
+def test_buffered_records_are_written_when_a_deletion_overtakes_the_reader(plant):
+    delivery = plant.archive()
+    plant.send(1, 2)
+    delivery._step()
+    plant.send(3)
+    plant.expire()
+    with pytest.raises(Error):
+        delivery._step()
+    plant.archive()
+    values, (gap,) = plant.history()
+    assert values == [1, 2] and gap.end_ms == at(3) + 1
+
+
+def test_a_device_that_lags_does_not_prevent_a_recompute(plant):
+    plant.send(1, 2)
+    plant.stage(TABLE)
+    plant.stage(TABLE, TENFOLD)
+    arrivals = iter(range(3, 9))
+    plant.before["replace"] = lambda: plant.deliver(next(arrivals))
+    assert "still arriving" in plant.recompute().warnings[0]
+    assert rows(TABLE) == [10, 20, 30, 40, 50]
+
+
+@pytest.mark.parametrize("step", ["settle", "replace"])
+def test_an_arrival_that_waits_for_its_file_ends_the_range(plant, step):
+    plant.send(1, 2)
+    plant.stage(FILES)
+    plant.stage(FILES, TENFOLD)
+    arrivals = [3]
+    plant.before[step] = lambda: arrivals and plant.send(arrivals.pop())
+    assert plant.recompute().range.end_ms == at(3)
+    catch_up(plant.live["first"])
+    assert rows(FILES) == [10, 20, 30]
+
+
+@pytest.mark.parametrize("count", [0, 3, 200])
+def test_records_are_sorted_stably_through_several_merges(monkeypatch, tmp_path, count):
+    for name, value in {"RUN_BYTES": 2000, "BLOCK_BYTES": 700, "FAN_IN": 3}.items():
+        monkeypatch.setattr(record_sort, name, value)
+    chance, key = random.Random(count), attrgetter("timestamp_ms")
+    records = [Record(None, b"v", (("h", None),), chance.randrange(20), offset) for offset in range(count)]
+    assert list(record_sort.sorted_records(records, key, tmp_path)) == sorted(records, key=key)
+
+
+def test_the_nearest_gaps_are_joined():
+    gaps = [Gap(0, 1, "missed", 1), Gap(50, 51, "missed", 2), Gap(55, 56, "missed", 3), Gap(51, 52, "skipped")]
+    assert joined(gaps, 3) == [gaps[0], Gap(50, 56, "missed", 5), gaps[3]]
