@@ -57,6 +57,8 @@ nav:
       - devices/http.md
       - devices/csv.md
       - devices/live-sources.md
+      - devices/states.md
+      - devices/labels.md
       - devices/alert-rules.md
       - devices/shift.md
       - devices/telegraf.md

@@ -274,7 +274,7 @@ def alarm_flood(browser: Browser, found: Results, options: argparse.Namespace) -
             celsius = {number: (60 if number % 10 else 95) + step for number in range(10 * options.units)}
             plant.publish(
                 {
-                    f"motor-{number}": {"celsius": value, "bar": 4, "flow": 9, "kw": 0}
+                    f"motor-{number}": {"celsius": value, "bar": 4, "flow": 9, "kw": 0, "line": number % 3}
                     for number, value in celsius.items()
                 }
             )

@@ -75,7 +75,7 @@ pools:                          # concurrency limits shared by tasks
 alerts:                         # lasting problems raise alerts
   to: []                        # webhook or mail URLs, such as "${secret:chat}"
   routes:                       # destinations for some of the alerts
-    - {to: "smtp://localhost?to=lead@example.org", severity: critical, rules: hot, escalate_after: 15m}
+    - {to: "smtp://localhost?to=lead@example.org", severity: critical, rules: hot, labels: line=2, escalate_after: 15m}
   heartbeat:                    # a URL that is requested while the platform can work
   heartbeat_every: 1m
   after: 30s                    # long enough for a planned restart
@@ -212,6 +212,7 @@ topics:                         # available to any Kafka client at $HEADWORKS_BO
     settings:                   # other topic settings, by their Kafka names
       max.message.bytes: 2000000
     accepts: 1                  # major schema versions that consumers accept; default: all
+    device_labels: [line]       # fields that label the devices, for selectors such as `line=2`
     attempts: 5                 # attempts to process a record before it goes to levels.dlq
     backoff: 1s                 # delay between attempts, doubled each time
   recipes: {compact: true}      # keeps the newest record of each key
@@ -247,6 +248,7 @@ stages:                         # services that move records; they also accept a
     to: hooks
     raw: payloads               # a topic that keeps the unchanged payloads, for `hw stage recompute`
     units: {level: m}           # shown with the latest readings of a live source
+    device_interval: 1m         # or `changes`; an overdue device is stale, and raises an alert
   typed:
     from: levels
     to: typed

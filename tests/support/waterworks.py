@@ -26,7 +26,7 @@ PUMPS = 6
 CONFIGURATION = """
 console: {listen: "CONSOLE", url: "http://CONSOLE/"}
 health: off
-topics: {readings: {}, efficiency: {}}
+topics: {readings: {device_labels: line}, efficiency: {}}
 stages:
   sensors: {from: "BROKER/#", units: {celsius: °C, bar: bar, flow: m³/h, kw: kW}, to: readings}
   enrich:

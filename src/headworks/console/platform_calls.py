@@ -28,7 +28,7 @@ from headworks.names import EVERY
 
 FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # raw bytes, with secrets redacted
 CLUSTER_WIDE_PATHS = re.compile(
-    r"v1/(units|problems|events|requests|next|pauses|schedule|logs|volumes|services|devices|thresholds)"
+    r"v1/(units|problems|events|requests|next|pauses|schedule|logs|volumes|services|devices|devices/labels|thresholds)"
 )
 BODY_BYTES_MAX = 1 << 20
 WAIT_S_MAX = 60.0

@@ -34,7 +34,7 @@ def device_conditions(table: DeviceTable, alerts: Mapping[str, Alert]) -> Iterat
     for name, stage in table.stages.items():
         if table.outage(name):
             continue
-        failures = sorted((*_gateways(name, stage), *_devices(name, stage, alerts)), key=rank)
+        failures = sorted((*_gateways(name, stage, alerts), *_devices(name, stage, alerts)), key=rank)
         yield from failures[:LISTED_MAX]
         if others := failures[LISTED_MAX:]:
             id = other_devices_id(name)
@@ -72,13 +72,16 @@ def device_resolution(table: DeviceTable, state: State, id: str, text: str) -> s
     return f"resolved: {text or id}"
 
 
-def _gateways(name: str, stage: StageDevices) -> Iterator[Condition]:
+def _gateways(name: str, stage: StageDevices, alerts: Mapping[str, Alert]) -> Iterator[Condition]:
     faults, by_gateway = stage.status.faults, dict[str, list[str]]()
     for key, fault in faults.items():
         if fault.gateway:
             by_gateway.setdefault(fault.gateway, []).append(key)
     for address, keys in by_gateway.items():
         yield _naming(_condition(name, gateway_id(name, address), faults[keys[0]].reason), stage, keys)
+    id, silent = gateway_id(name, stage.header.source), stage.silent_together
+    if any(stage.overdue[key] or id in alerts for key in silent):
+        yield _naming(_condition(name, id, f"{name} receives nothing from any device"), stage, silent)
 
 
 def _devices(name: str, stage: StageDevices, alerts: Mapping[str, Alert]) -> Iterator[Condition]:
@@ -90,7 +93,7 @@ def _devices(name: str, stage: StageDevices, alerts: Mapping[str, Alert]) -> Ite
         if (fault.is_confirmed and not fault.gateway) or device_id(name, key) in alerts:
             yield failure(key, f"{'is disconnected' if fault.is_unreachable else 'has bad readings'}: {fault.reason}")
     for key, is_confirmed in stage.overdue.items():
-        if is_confirmed or device_id(name, key) in alerts:
+        if (is_confirmed and key not in stage.silent_together) or device_id(name, key) in alerts:
             reason = stage.health(key, "", stage.header.sent_s).reason
             yield failure(key, f"is stale: {reason}", "check the device, or retire it if it was removed")
 

@@ -5,15 +5,18 @@ Only responses that a user has asked for are kept, because the link to an edge n
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from itertools import islice
 
 import msgspec
 from msgspec.structs import replace
 
 from headworks.devices.search import Device, DeviceFilter, Selection, label_values, sort_key, state_counts
+from headworks.model.devices import Labels
+from headworks.model.selection import fits_labels
 
 BYTES_MAX = 4 << 20  # per node, as JSON
+LABELLED_MAX = 20_000  # keys per node
 
 
 class LastSeen:
@@ -21,6 +24,7 @@ class LastSeen:
 
     def __init__(self) -> None:
         self._devices: dict[str, dict[tuple[str, str], tuple[Device, int]]] = {}  # by node, stage and key; with sizes
+        self._labels: dict[str, dict[tuple[str, str], Labels]] = {}  # by node, topic and key; also of derived topics
 
     def record(self, node: str, devices: Sequence[Device], covered: DeviceFilter | None) -> None:
         """Keep a node's response. It has all matches of `covered`, so any others are gone."""
@@ -32,14 +36,34 @@ class LastSeen:
             for id in list(islice(known, len(known) // 10 + 1)):
                 del known[id]
 
+    def record_labels(self, node: str, covered: DeviceFilter, labelled: Mapping[str, Labels]) -> None:
+        """Keep the labels of all keys that match a topic and selectors."""
+        known = self._labels.setdefault(node, {})
+        for key in self.labels(node, covered):
+            del known[covered.topic, key]
+        known.update({(covered.topic, key): labels for key, labels in labelled.items()})
+        for id in list(islice(known, max(0, len(known) - LABELLED_MAX))):
+            del known[id]
+
+    def labels(self, node: str, chosen: DeviceFilter) -> dict[str, Labels]:
+        """The labels of the keys that match a topic and selectors."""
+        return {
+            key: labels
+            for (topic, key), labels in self._labels.get(node, {}).items()
+            if topic == chosen.topic and fits_labels(chosen.labels, labels)
+        }
+
     def retain(self, nodes: Container[str]) -> None:
         """Drop the devices of removed nodes."""
         self._devices = {node: known for node, known in self._devices.items() if node in nodes}
+        self._labels = {node: known for node, known in self._labels.items() if node in nodes}
 
     def forget(self, key: str) -> None:
         """Drop a retired device."""
         for node, known in self._devices.items():
             self._devices[node] = {id: entry for id, entry in known.items() if entry[0].key != key}
+        for node, labelled in self._labels.items():
+            self._labels[node] = {id: labels for id, labels in labelled.items() if id[1] != key}
 
     def select(self, node: str, chosen: DeviceFilter, page: slice) -> Selection:
         """Search the devices of an unreachable node."""

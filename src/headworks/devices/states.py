@@ -26,8 +26,11 @@ from headworks.foundation.durations import span
 from headworks.model.alert_rules import RuleSpec
 from headworks.model.device_readings import HEARTBEAT_S, DeviceUpdate, LatestRecord, LatestRecords, SourceStatus
 from headworks.model.devices import DeviceState, Labels
+from headworks.model.selection import fits_labels
 
 FROZEN_S = 2.5 * HEARTBEAT_S
+SILENT_TOGETHER_MIN = 3  # devices whose silence is blamed on a common cause, such as a frozen broker
+SILENT_SPREAD = 1.5  # intervals between their last messages, at most
 _UNKNOWN = SourceStatus()  # of a stage that has kept running through an update
 
 
@@ -58,6 +61,8 @@ class StageDevices:
         self.evicted = 0
         # The stale devices that need an alert, and whether each has had time to send since the connection returned.
         self.overdue: dict[str, bool] = {}
+        self.silent_together: set[str] = set()  # those of them since whose due time no device has sent anything
+        self._resumed_s = -inf  # the end of such a silence
 
     @property
     def status(self) -> SourceStatus:
@@ -67,6 +72,8 @@ class StageDevices:
         """Store the next update of a stream."""
         after = update.records[-1].number if update.records else update.after
         self.header = replace(update, after=after, records=[])
+        if self.silent_together and update.records:
+            self._resumed_s = update.sent_s
         self.evicted += self.latest.update([self._with_known_cadence(record) for record in update.records])
         self.find_overdue()
 
@@ -120,6 +127,7 @@ class StageDevices:
     def find_overdue(self) -> None:
         """Update `overdue` as of the last report, so that a frozen stage is not blamed on its devices."""
         self.overdue = {}
+        self.silent_together = set()
         now_s, declared_s = self.header.sent_s, self.settings.interval_s
         trusts_learning = self.settings.alerts_by_learned_interval and not (declared_s or self.status.is_exhaustive)
         if self.header.status is None or not (declared_s > 0 or trusts_learning):
@@ -129,13 +137,20 @@ class StageDevices:
             for record in self.latest
             if now_s - record.stored_s > (declared_s or usual_interval_s(record.cadence) or inf) + TRANSIT_S
         }
+        connected_s = max(self.status.connected_s, self._resumed_s)
+        heard_s = next((record.stored_s for record in reversed(self.latest)), -inf)
         for key in candidates.difference(self.status.faults):
             records = self.records(key)
-            if self._predates_run(records[-1]):  # it was removed from its list
-                continue
-            tolerated_s = self._tolerated_s(self._interval_s(records))
-            if now_s - records[-1].stored_s > tolerated_s and self._rule_limit_s(key) == inf:
-                self.overdue[key] = now_s - self.status.connected_s > tolerated_s
+            interval_s = self._interval_s(records)
+            tolerated_s = self._tolerated_s(interval_s)
+            if self._predates_run(records[-1]) or self._rule_limit_s(key) < inf:
+                continue  # it was removed from its list, or the rule reports it
+            if now_s - records[-1].stored_s > tolerated_s:
+                self.overdue[key] = now_s - connected_s > tolerated_s
+                if heard_s < records[-1].stored_s + SILENT_SPREAD * interval_s:
+                    self.silent_together.add(key)
+        if len(self.silent_together) < SILENT_TOGETHER_MIN:
+            self.silent_together.clear()
 
     def _staleness(self, newest: LatestRecord, interval_s: float, now_s: float) -> str:
         if self._predates_run(newest):
@@ -171,7 +186,8 @@ class StageDevices:
     def _rule_limit_s(self, key: str) -> float:
         """The silence after which a rule raises an alarm for the device."""
         rules = (rule for rule in self.settings.silence_rules if not rule.key or fnmatchcase(key, rule.key))
-        return min((rule.silent_s for rule in rules), default=inf)
+        limits_s = (rule.silent_s for rule in rules if not rule.labels or fits_labels(rule.labels, self.labels(key)))
+        return min(limits_s, default=inf)
 
     def _with_known_cadence(self, record: LatestRecord) -> LatestRecord:
         """A restarted stage learns each interval again. Until then, the previous one applies."""

@@ -112,7 +112,7 @@ class DeviceTable:
                 removed[name] = [*polled, *(_value_prefix(name) + value for value in (key, *polled))]
                 for record in records:
                     stage.latest.remove(record)
-                stage.overdue.pop(key, None)
+                stage.find_overdue()
                 self._is_changed = True
                 self.on_change()
         return removed

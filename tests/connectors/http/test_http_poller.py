@@ -101,6 +101,14 @@ def test_nested_pagination_is_reported(body, field):
     assert f"`{field}` announces" in warning if field else not warning
 
 
+def test_a_failed_poll_disconnects_its_devices_until_the_next_response(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headworks.connectors.http.runtime.poller.RETRY_S_MAX", 0.0)
+    responses = [response(status=503), response([1])]
+    with scripted(lambda _: responses.pop(0)) as (url, _), closing(source_at(f"{url}/#every=1h")) as source:
+        assert not source.receive(0) and "503" in source.status().outage
+        assert source.receive(0) and not source.status().outage
+
+
 def test_a_failed_page_is_retried_and_reported_until_the_poll_is_complete(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headworks.connectors.http.runtime.poller.RETRY_S_MAX", 0.0)
     failures = [b"", response(status=503)] * 2  # the first is sent on a reused connection, and retried at once

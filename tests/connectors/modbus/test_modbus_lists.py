@@ -65,6 +65,28 @@ def test_dead_devices_are_reported_until_they_recover() -> None:
             poller.until(lambda: poller.rows["d1"][-1]["level"] == 1001 and "1 of 3" in poller.source.warning)
 
 
+def test_a_dead_gateway_is_never_blamed_on_its_devices() -> None:
+    with modbus_fleet(1) as fleet:
+        rows = [{"port": str(fleet.ports[0]), "unit_id": str(unit)} for unit in (1, 2, 3)]
+        blamed = set[str]()
+
+        def causes() -> set[str]:
+            faults = poller.source.status().faults
+            current = {fault.gateway or key for key, fault in faults.items() if fault.is_confirmed}
+            blamed.update(current)
+            return current
+
+        with closing(Poller(rows, "every=50ms&timeout=1s")) as poller:
+            gateway = f"127.0.0.1:{fleet.ports[0]}"
+            fleet.garbage[0] = bytes(20)
+            poller.until(lambda: causes() == {gateway})
+            fleet.garbage.clear()
+            poller.until(lambda: not causes() and not poller.source.status().faults)
+            assert blamed == {gateway}
+            fleet.silent = {(0, 2)}
+            poller.until(lambda: causes() == {"d1"})
+
+
 def test_a_slow_device_is_listed_in_the_missed_input_report(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headworks.stage.missed_input.SKIPPED_S_MIN", 0.3)
     monkeypatch.setattr("headworks.stage.missed_input.CLEAR_S", 1.0)

@@ -209,7 +209,11 @@ def test_samples_repeat_a_constant_but_not_during_an_outage(read: Read) -> None:
         wait_for(lambda: reader.expect("tank", hall=3, level=1.5, quality="good") and len(reader.readings["tank"]) > 3)
         reader.expect("plc", other=None, quality="bad")
         assert reader.source.units == {"tank.level": "m"}
+        status = reader.source.status()
+        assert status.is_list and not (status.outage or status.reports_changes or status.is_starting)
+        assert [fault.reason for fault in status.faults.values()] == ["no value for other (BadNodeIdUnknown)"]
     reader.expect("tank", level=None, quality="bad")
+    assert "cannot read" in reader.source.status().outage and not reader.source.status().faults
 
 
 def test_variables_that_changed_between_two_runs_are_counted(plc: tuple[int, Any], read: Read) -> None:

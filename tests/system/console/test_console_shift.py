@@ -66,6 +66,11 @@ def test_an_operator_handles_devices_and_alarms_on_a_phone(plant: Waterworks, ph
     page.get_by_role("link", name="Devices", exact=True).click()
     page.get_by_role("searchbox", name="Search devices").fill("KESSEL")
     expect(main.get_by_role("article")).to_have_text([re.compile(f"{re.escape(DEVICE)}good.*70 °C")])
+    stale = page.get_by_role("group", name="States").get_by_role("button", name="stale")
+    stale.click()
+    expect(main).to_contain_text("No matching devices.")
+    stale.click()
+    expect(main.get_by_role("article")).to_have_count(1)
     phone.check_access()
 
     plant.publish({DEVICE: NORMAL | {"celsius": 97}})

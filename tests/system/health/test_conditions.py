@@ -157,6 +157,11 @@ def misspelled_field(scene: Scene) -> None:
     scene.produce('{"celsius": 20}')
 
 
+def dead_device(scene: Scene) -> None:
+    keys = f"from: 'modbus://*/1', hosts: ['pump-9=127.0.0.1:{free_port()}'], fields: {{running: coil 0}}, to: a"
+    scene.up(f"stages: {{pumps: {{{keys}}}}}")
+
+
 def violated_rule(scene: Scene) -> None:
     scene.up(TOPICS, rules="hot: {topic: a, when: celsius > 90}")
     scene.produce('{"celsius": 95}')
@@ -235,6 +240,7 @@ TABLE = {
     Kind.PROCESS: Row(suspended_service, "is suspended", "idle", 0),
     Kind.STAGE: Row(blocked_stage, "store cannot deliver", "store", 0),
     Kind.STAGE_WARNING: Row(misspelled_field, "no record so far has the field", "pick", 0),
+    Kind.DEVICE: Row(dead_device, "device pump-9 is disconnected", "pumps", 0),
     Kind.RULE: Row(violated_rule, "rule hot: a has celsius > 90", "alert-hot", 0),
     Kind.DEAD_LETTERS: Row(rejected_record, "1 record of a could not be processed", "parse", 0),
     Kind.RETENTION: Row(expiring_records, "copy ", "copy", 0),

@@ -30,7 +30,7 @@
 - section: NotificationRoute
   at: alerts.routes.0
   with: {to: "https://a.example/x"}
-  set: {to: "https://b.example/x", severity: critical, rules: "*", escalate_after: 5m}
+  set: {to: "https://b.example/x", severity: critical, rules: "*", labels: line=2, escalate_after: 5m}
 - section: AlertRule
   at: alerts.rules.hot
   with: {topic: t, when: c > 1}
@@ -69,7 +69,7 @@
 - section: Topic
   at: topics.t
   with: {schema: a.json}
-  set: {partitions: 2, durability: each, compact: true, accepts: 1, attempts: 2, backoff: 5s}
+  set: {partitions: 2, durability: each, compact: true, accepts: 1, attempts: 2, device_labels: line, backoff: 5s}
 - {section: Topic, at: topics.t, file: {engines: {streams: "kafka://k:9092"}}, set: {replicas: 2, settings: {segment.ms: "1000"}}}
 - {section: Retention, at: topics.t.retention, with: {time: 1d}, set: {time: 2d, size: 1GB}, as: {time: retention}}
 - section: RecordSchema
@@ -129,7 +129,7 @@
      formerly: old, start: newest}
 - {section: Unit, at: stages.s, with: {from: t, to: u, sql: "select count(*) as n from records", window: 1m}, set: {window: 2m, late: 9s}}
 - {section: Unit, at: stages.s, with: {from: t, to: u, plugin: a}, set: {plugin: b, options: {a: b}}}
-- {section: Unit, at: stages.feed, with: {fields: {c: c}}, set: {fields: {c: d}, units: {c: K}, format: form, raw: u}}
+- {section: Unit, at: stages.feed, with: {fields: {c: c}}, set: {fields: {c: d}, units: {c: K}, device_interval: changes, format: form, raw: u}}
 - {section: Unit, at: stages.s, with: {from: "modbus://*", to: u, hosts: [a], tags: "csv:a.csv"}, set: {hosts: [a, b], tags: "csv:b.csv"}}
 - section: StageState
   at: stages.s.state

@@ -93,7 +93,7 @@ def ls(cli: CliContext, is_all: bool) -> None:
 def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
     """Acknowledge an alert.
 
-    NAME is a unit or the ID of a condition, as listed by `hw alert ls`. Reminders stop, and other users see who
+    NAME is a unit, a failed device or an ID, as listed by `hw alert ls`. Reminders stop, and other users see who
     acknowledged the alert. A pattern with `*`, such as 'rule:hot:*', acknowledges every matching alert.
     """
     from headworks.cli.alert_list import lines_of

@@ -51,19 +51,23 @@ const scopesOf = ({ key, rule, about }) => [
   about && ["Only this alert", about, true], key && [`All alarms of ${key}`, key, true], rule && key && [`Rule ${rule} for all devices`, `rule:${rule}:*`, false],
 ].filter(Boolean);
 
+/** Further choices, which add label selectors to those three. */
+const labelScopesOf = ({ labels = {}, selectors }) => (selectors ? [selectors] : Object.entries(labels).filter(([name]) => !/[\s!=,()]/.test(name)).map((pair) => [pair.join("=")]))
+  .map((chosen) => [`All devices with ${chosen.join(" and ")}`, "*", false, chosen]);
+
 function askToSilence(subject, done) {
-  const scopes = scopesOf(subject);
+  const scopes = [...scopesOf(subject), ...labelScopesOf(subject)];
   const choice = scopes.length ? h("select", {}, scopes.map(([label]) => h("option", {}, label))) : h("input", { required: true, placeholder: "pump-* or rule:hot:*", autocapitalize: "off" });
   const amount = h("input", { type: "number", min: 1, required: true, value: 1 });
   const unit = h("select", { "aria-label": "Unit of time" }, Object.entries(UNITS).map(([value, [label]]) => h("option", { value, selected: value === "h" }, label)));
   let from_at = null;
   const request = () => {
-    const [, pattern, exact] = scopes[choice.selectedIndex] ?? ["", choice.value.trim(), false];
-    return { pattern, exact, from_at, duration_s: amount.value * UNITS[unit.value][1] };
+    const [, pattern, exact, labels] = scopes[choice.selectedIndex] ?? ["", choice.value.trim(), false];
+    return { pattern, exact, labels, from_at, duration_s: amount.value * UNITS[unit.value][1] };
   };
   const line = () => {
-    const { pattern, exact } = request();
-    return shellLine(["hw", "alert", "silence", exact ? escapeGlob(pattern) : pattern || "PATTERN", "--for", amount.value + unit.value]) + (from_at ? ` --from ${timeWord(from_at)}` : "");
+    const { pattern, exact, labels = [] } = request();
+    return shellLine(["hw", "alert", "silence", exact ? escapeGlob(pattern) : pattern || "PATTERN", ...labels.flatMap((selector) => ["-l", selector]), "--for", amount.value + unit.value]) + (from_at ? ` --from ${timeWord(from_at)}` : "");
   };
   const fields = [h("label", {}, scopes.length ? "Scope" : "Pattern for devices, units or alert IDs", choice), h("div", { class: "pair" }, h("label", {}, "Duration", amount), unit),
     h("details", {}, h("summary", {}, "Start later"), timeField("Start", null, (at) => { from_at = at; }))];
@@ -73,7 +77,7 @@ function askToSilence(subject, done) {
   }).then(done));
 }
 
-/** `subject`: an alert, `{ key }` for a device, or `{}` to ask for a pattern. */
+/** `subject`: an alert, `{ key, labels }` for a device, `{ selectors }` for several, or `{}` to ask for a pattern. */
 export const silence = (subject, done) => button("Silence …", shellLine(["hw", "alert", "silence", subject.about || subject.key || "PATTERN"]), () => askToSilence(subject, done));
 
 export function endSilence({ id, pattern }, done) {

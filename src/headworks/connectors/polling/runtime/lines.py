@@ -19,7 +19,8 @@ from headworks.model.device_readings import DeviceFault
 from headworks.stage.devices.background_source import NAMES_SHOWN_MAX, first_few
 
 REASON_CHARS_MAX = 300
-SUSPECTS_MAX = 8  # working devices that time out in a row before their gateway is blamed without trying the rest
+# A gateway is blamed without trying its other devices after so many timeouts in a row, and so long without a response.
+TIMEOUTS_MAX, SILENT_INTERVALS_MAX = 3, 2
 _MISSING = Bad("no result from the driver")
 
 
@@ -84,12 +85,24 @@ class PolledLine:
         self._suspects: set[int] = set()  # devices that have failed since the last response on this line
         self._confirmed: set[int] = set()  # devices that have failed while others responded
         self._timeouts = 0  # of working devices since that response
+        self._responded_at = time.monotonic()
+        self._silent_s_max = SILENT_INTERVALS_MAX * every_s
         self._outage = ""  # why the line itself has failed
 
     @property
     def is_dead(self) -> bool:
         """Whether no device responds."""
         return all(state.outage for state in self.states)
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the line itself has failed."""
+        return bool(self._outage)
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether several devices have just timed out, and the next polls will show if the line has failed."""
+        return self._timeouts > 1 and not self._outage
 
     def faults(self) -> dict[str, DeviceFault]:
         """The failed devices by name. One that shares its line is blamed only once another has responded."""
@@ -142,7 +155,8 @@ class PolledLine:
                 self._timeouts += 1
             state.fail(error.message)
             self._suspects.add(index)
-            if self._timeouts >= SUSPECTS_MAX or self.is_dead:
+            is_silent = time.monotonic() - self._responded_at > self._silent_s_max
+            if self.is_dead or (is_silent and self._timeouts >= TIMEOUTS_MAX):
                 self._outage = "no device responds"
         else:
             self._schedule.responded(index, time.monotonic())
@@ -156,6 +170,7 @@ class PolledLine:
         self._confirmed.discard(index)
         self._suspects.clear()
         self._timeouts = 0
+        self._responded_at = time.monotonic()
         self._outage = ""
 
 

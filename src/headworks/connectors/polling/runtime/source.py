@@ -56,6 +56,7 @@ class PolledSource(BackgroundSource):
         self._headers = _headers_by_device(devices, is_list=self._is_list)
         self.units = {row["name"]: row["unit"] for row in unpack(route.spec.tags) if row["unit"]} | self.units
         self._rounds_due: dict[PolledLine, int] = {}  # for each busy line, since its current round began
+        self._unexplained: dict[PolledLine, int] = {}  # skipped polls, which need no warning if the line has failed
         self._records: list[Record] = []
         self._values: list[Reading] = []
         self._flush_timer: asyncio.TimerHandle | None = None
@@ -141,7 +142,7 @@ class PolledSource(BackgroundSource):
     async def _poll(self, line: PolledLine) -> None:
         """Of the rounds that become due meanwhile, the last one begins late, and the others are skipped."""
         while True:
-            skipped = await line.poll(self._add, self._schedule.due_at)
+            skipped = self._unexplained.pop(line, 0) + await line.poll(self._add, self._schedule.due_at)
             rounds_due = self._rounds_due.pop(line)
             if skipped or rounds_due > 1:
                 self._count_skipped(line, skipped + max(0, rounds_due - 1) * len(line.states))
@@ -155,9 +156,12 @@ class PolledSource(BackgroundSource):
         return time.monotonic() < self._schedule.due_at - self._schedule.every_s + GATHER_S
 
     def _count_skipped(self, line: PolledLine, polls: int) -> None:
+        if line.is_in_doubt:
+            self._unexplained[line] = polls
+            return
         name = line.states[0].device.name
         example = name if len(line.states) == 1 else f"the gateway of {name}"
-        self.missed.skipped(polls, self._schedule.every_s, is_reported=line.is_dead, example=example)
+        self.missed.skipped(polls, self._schedule.every_s, is_reported=line.is_down, example=example)
 
     def _add(self, state: DeviceState) -> None:
         key = state.device.name

@@ -1,8 +1,11 @@
-// The latest readings of every device. The platform searches and paginates.
+// The state, labels and latest readings of every device. The platform searches and paginates.
 
-import { retire, silence } from "../alert_actions.js";
-import { alarmBadge, alarmsOf, incomplete } from "../alerts.js";
-import { age, badge, chips, count, h, head, linkTo, many, marked, nothing, pager, qualityBadge, searchField, short } from "../parts.js";
+import { acknowledge, retire, silence } from "../alert_actions.js";
+import { alarmBadge, alertLink, incomplete } from "../alerts.js";
+import { loadAlerts } from "../connection.js";
+import { labelFilters, selectionOf, stateCounts } from "../device_filters.js";
+import { labelList, stateBadge } from "../device_state.js";
+import { age, count, h, head, linkTo, many, marked, nothing, pager, searchField, short, span } from "../parts.js";
 import { toNumber } from "../series.js";
 import { historyLink, measured } from "../trends.js";
 
@@ -10,37 +13,49 @@ const DEVICES = 30;
 const READINGS = 8; // per device, until it is expanded; also the most that one chart page shows
 const LAGGING_S = 60; // a reading this much older than the device's newest shows its own age
 
-function readingOf(device, { field, value, unit, at, quality }) {
-  const shown = measured(value, unit);
-  return h("div", {}, h("dt", {}, field), h("dd", {}, typeof value === "string" ? shown : h("a", { href: historyLink(device.topic, [field], device.key), title: `History of ${field}` }, shown),
-    quality !== device.quality && quality !== "good" && qualityBadge(quality), device.at - at > LAGGING_S && h("small", {}, age(at))));
+function readingOf(device, { field, value, unit, at, state }, alarms) {
+  const shown = measured(value, unit), alarm = alarms.find(({ reading }) => reading.field === field);
+  return h("div", { class: state === "good" ? alarm?.severity : "outdated" }, h("dt", {}, field), h("dd", {}, typeof value === "string" ? shown : h("a", { href: historyLink(device.topic, [field], device.key), title: `History of ${field}` }, shown),
+    state !== "good" && (state === "bad" || state !== device.state) && stateBadge(state), device.at - at > LAGGING_S && h("small", {}, age(at))));
 }
 
-function row(view, device, alarms) {
-  const { key, topic, stage, readings } = device;
+function failureOf({ reason }, alert) {
+  const handling = alert?.silence ? "silenced" : alert?.taken_by ? `acknowledged by ${alert.taken_by}` : "unacknowledged";
+  return reason && h("p", { class: "reason" }, reason, alert && [" · ", h("a", { href: alertLink(alert.about) }, handling)]);
+}
+
+function row(view, device, alerts) {
+  const { key, topic, stage, labels, state } = device;
+  const readings = device.readings.filter(({ field }) => !Object.hasOwn(labels, field));
+  const alarms = alerts.filter((alert) => alert.reading?.topic === topic && [alert.key, alert.reading.key].includes(key));
+  const failure = alerts.find((alert) => alert.key === key && alert.about.startsWith(`device:${stage}:`) && alert.node === device.node);
   const id = JSON.stringify([key, topic, stage, device.node]), name = key || short(stage);
   const expanded = view.keep("expanded", () => new Set()), isOpen = expanded.has(id), done = () => view.draw();
   const numeric = readings.filter(({ value }) => toNumber(value) !== null).slice(0, READINGS).map(({ field }) => field);
-  return h("article", { class: "device", "data-key": id },
+  return h("article", { class: `device is-${state}`, "data-key": id },
     h("div", { class: "what" }, h("h2", {}, h("a", { href: historyLink(topic, numeric, key) }, marked(name, view.query.filter))),
-      h("p", { class: "meta" }, device.running ? qualityBadge(device.quality) : badge("held", "source stopped"), age(device.at), device.node && h("span", {}, device.node), alarms.map(alarmBadge))),
-    h("dl", { class: "figures" }, (isOpen ? readings : readings.slice(0, READINGS)).map((entry) => readingOf(device, entry))),
+      h("p", { class: "meta" }, stateBadge(state), readings.some(({ value }) => value !== null) && age(device.at), device.node && h("span", {}, device.node), alarms.map(alarmBadge))),
+    h("div", { class: "readings" }, h("dl", { class: "figures" }, (isOpen ? readings : readings.slice(0, READINGS)).map((entry) => readingOf(device, entry, alarms))), failureOf(device, failure)),
+    h("div", { class: "device-labels" }, labelList(labels)),
     h("button", { type: "button", class: "quiet", "aria-expanded": String(isOpen), onclick: () => { if (!expanded.delete(id)) expanded.add(id); done(); } },
       !isOpen && readings.length > READINGS ? `${count(readings.length - READINGS)} more` : "Details"),
-    isOpen && h("div", { class: "details tools" }, key && [silence({ key }, done), retire(key, done)],
-      h("p", { class: "soft small" }, `From ${device.source} through `, h("a", { href: linkTo(stage) }, short(stage)), " to ", h("a", { href: `#/topics/${encodeURIComponent(topic)}` }, topic))));
+    isOpen && h("div", { class: "details tools" }, failure?.raised_at && acknowledge(failure, done), key && [silence({ key, labels }, done), retire(key, done)],
+      h("p", { class: "soft small" }, `From ${device.source} through `, h("a", { href: linkTo(stage) }, short(stage)), " to ", h("a", { href: `#/topics/${encodeURIComponent(topic)}` }, topic),
+        device.interval_s > 0 && `, about every ${span(device.interval_s)}`)));
 }
 
 export async function page(view) {
   view.refresh({ every_s: 2 });
-  const { filter = "", quality = "" } = view.query, offset = Number(view.query.offset) || 0;
-  const response = await view.get(`v1/devices?${new URLSearchParams({ search: filter, offset, limit: DEVICES, ...(quality && { quality }) })}`);
-  const { devices, total, omitted } = response;
-  const alarms = await alarmsOf(devices.map(({ key }) => key));
-  return [head("Devices", many(total, filter || quality ? "matching device" : "device"), searchField(view, "Search devices", "Device, topic or stage"),
-    chips("Quality", { "": "All", bad: "Bad quality" }, quality, (chosen) => { view.set({ quality: chosen, offset: "" }); view.draw(); })),
+  const { search, selectors, state } = selectionOf(view), offset = Number(view.query.offset) || 0;
+  const query = new URLSearchParams([...Object.entries({ search, state, order: "state", offset, limit: DEVICES }), ...selectors.map((selector) => ["label", selector])]);
+  const response = await view.get(`v1/devices?${query}`);
+  const { devices, total, omitted } = response, isFiltered = search || state || selectors.length > 0;
+  const { alerts = [] } = devices.length ? await loadAlerts({ keys: devices.map(({ key }) => key) }) : {};
+  return [head("Devices", many(total, isFiltered ? "matching device" : "device"), searchField(view, "Search devices", "Name or label"), labelFilters(view, response.labels),
+    selectors.length > 0 && silence({ selectors }, () => view.draw())),
+  stateCounts(view, response.states),
   incomplete(response), omitted > 0 && h("p", { class: "warn" }, "The device list is full, so the devices that have been silent longest are missing."),
-  h("section", { class: "panel", "aria-label": "Devices" }, devices.length ? devices.map((device) => row(view, device, alarms(device.topic, device.key)))
-    : filter || quality || offset ? nothing("No matching devices.") : nothing("No devices yet.", "They appear when a stage receives readings over MQTT, Modbus, OPC UA or HTTP."), pager(view, offset, DEVICES, total)),
+  h("section", { class: "panel", "aria-label": "Devices" }, devices.length ? devices.map((device) => row(view, device, alerts))
+    : isFiltered || offset ? nothing("No matching devices.") : nothing("No devices yet.", "They appear when a stage receives readings over MQTT, Modbus, OPC UA or HTTP."), pager(view, offset, DEVICES, total)),
   h("p", { class: "soft small" }, "Values that programs set are under ", h("a", { href: "#/values" }, "Live values"), ".")];
 }

@@ -13,5 +13,5 @@ export async function page(view) {
   view.refresh({ every_s: 5 });
   const response = await view.get("v1/silences"), done = () => view.draw();
   return [head("Silences", "Silenced alerts stay visible, but notify nobody.", alertTabs("silences")), incomplete(response),
-    panel("Active and planned", silence({}, done), response.silences.length ? response.silences.map((entry) => row(entry, done)) : nothing("No silences.", "Add one before planned maintenance."))];
+    panel("Active and planned", silence({}, done), response.silences.length ? response.silences.map((entry) => row(entry, done)) : nothing("No silences.", ["Add one before planned maintenance. To silence a whole line or site, filter the ", h("a", { href: "#/devices" }, "devices"), " by its label."]))];
 }

@@ -1,6 +1,7 @@
 // Live values. The platform stores only the latest reading, so the chart's history is collected while the page is open.
 
 import { csvButton } from "../csv.js";
+import { stateBadge } from "../device_state.js";
 import { command, errorTitle, h, head, nothing, panel, qualityBadge, time } from "../parts.js";
 import { toNumber, withGaps } from "../series.js";
 import { SeriesChart, poll } from "../series_chart.js";
@@ -40,11 +41,11 @@ class LiveValues {
     this.refresh();
   }
 
-  row({ name, value, quality, at }) {
+  row({ name, value, quality, state, at }) {
     const checked = this.samples.has(name);
     const disabled = !checked && (typeof value === "string" || this.samples.size >= SERIES_MAX);
     return h("tr", { "data-key": name }, h("td", {}, h("label", { class: "mono" }, h("input", { type: "checkbox", "aria-label": `Chart ${name}`, checked, disabled, onchange: () => this.toggle(name) }), name)),
-      h("td", { class: "num" }, String(value)), h("td", {}, qualityBadge(quality)), h("td", { class: "num off" }, time(at)));
+      h("td", { class: "num" }, String(value)), h("td", {}, ["stale", "disconnected"].includes(state) ? stateBadge(state) : qualityBadge(quality)), h("td", { class: "num off" }, time(at)));
   }
 }
 

@@ -23,7 +23,7 @@ from headworks.devices.search import (
 )
 from headworks.errors import NotFound, Refused
 from headworks.model.device_readings import BYTES_MAX, PATH, DeviceReceipt, DeviceUpdate
-from headworks.model.devices import STATES, Labels
+from headworks.model.devices import STATES, DeviceState, Labels
 from headworks.model.merged_response import MergedResponse, int_parameter
 from headworks.model.selection import device_selectors, fits_labels
 from headworks.system.api.context import ApiContext
@@ -73,10 +73,11 @@ class Devices(MergedResponse, frozen=True):
 
 
 class DeviceLabels(MergedResponse, frozen=True):
-    """Response of GET /v1/devices/labels: the names of a topic's label `fields`, and the labels of each known key."""
+    """Response of GET /v1/devices/labels: a topic's label `fields`, and the labels and state of each known key."""
 
     fields: list[str]
     keys: dict[str, Labels]
+    states: dict[str, DeviceState]
     schema: str = "hw.devices.labels/1"
 
     @classmethod
@@ -86,7 +87,9 @@ class DeviceLabels(MergedResponse, frozen=True):
             for key, labels in response.keys.items():
                 keys[key] = labels | keys.get(key, {})
         fields = dict.fromkeys(name for response in answers.values() for name in response.fields)
-        return cls(list(fields), {key: keys[key] for key in sorted(keys, key=natural)})
+        reported = [item for response in answers.values() for item in response.states.items()]
+        states = dict(sorted(reported, key=lambda item: -STATES.index(item[1])))  # the best, as a stage may have moved
+        return cls(list(fields), {key: keys[key] for key in sorted(keys, key=natural)}, states)
 
 
 def _page(query: Mapping[str, str]) -> slice:
@@ -151,16 +154,39 @@ def _filter_of(http: Http) -> DeviceFilter:
     )
 
 
-@endpoint("GET", "/v1/devices/labels", role="viewer", query=("topic", "label*", "redacted"), anywhere=True)
+def _last_labels(
+    context: ApiContext, http: Http, responses: Mapping[str, DeviceLabels], unreachable: Collection[str]
+) -> dict[str, DeviceLabels]:
+    """Like `_last_seen`."""
+    last_seen, chosen = context.unit_data.last_seen, _filter_of(http)
+    last_seen.retain(context.nodes.peers.managed)
+    for node, response in responses.items():
+        last_seen.record_labels(node, chosen, {key: response.keys.get(key, {}) for key in response.states})
+    known = {node: last_seen.labels(node, chosen) for node in unreachable}
+    return {node: DeviceLabels([], keys, dict.fromkeys(keys, "disconnected")) for node, keys in known.items()}
+
+
+@endpoint(
+    "GET",
+    "/v1/devices/labels",
+    role="viewer",
+    query=("topic", "label*", "redacted"),
+    anywhere=True,
+    stand_ins=_last_labels,
+)
 async def device_labels(context: ApiContext, http: Http) -> DeviceLabels:
     """List the labels of a topic's devices, also if stages derive the topic from others."""
     table, chosen = context.unit_data.devices, _filter_of(http)
     if not chosen.topic:
         raise Refused("cannot list labels: `topic` is missing")
     labelled = {key: table.labels_of(chosen.topic, key) for key in sorted(table.keys_of(chosen.topic), key=natural)}
-    shown = redacted(labelled, await redactor_for(context, http))
-    keys = {key: labels for _, key, labels in shown if fits_labels(chosen.labels, labels)}
-    return DeviceLabels(list(table.topic_labels(chosen.topic).fields), keys)
+    response = DeviceLabels(list(table.topic_labels(chosen.topic).fields), {}, {})
+    for stored_key, key, labels in redacted(labelled, await redactor_for(context, http)):
+        if fits_labels(chosen.labels, labels):
+            response.keys[key] = labels
+            if health := table.state_of(chosen.topic, stored_key):
+                response.states[key] = health.state
+    return response
 
 
 @endpoint("DELETE", "/v1/devices", role="admin", query=("key", "topic"))

@@ -25,7 +25,7 @@ EVENT = {"about", "text", "kind"}  # fields that identify an event …
 REQUEST = {"id", "verb", "targets"}  # … a request …
 UNIT = {"app", "name", "instance", "wanted"}  # … and an entry of `hw.ps/1`
 DEVICE = {"key", "stage", "readings"}  # fields that identify a device, whose key and units (`l/s`) only look like names
-DEVICE_FIELDS = {"labels", "keys", "devices"}  # likewise, mappings with the keys and labels of devices
+DEVICE_FIELDS = {"labels", "keys", "states", "devices"}  # likewise, mappings with the keys and labels of devices
 OF_FILES = "spec"  # the field with user-written configuration
 _NAME = re.compile(r"[\w-]+/[\w-]+(?:\.\d+)?(?:#\d+)?", re.ASCII)
 

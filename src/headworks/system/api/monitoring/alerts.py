@@ -24,6 +24,7 @@ from headworks.foundation.redact import MARK
 from headworks.model.alert_controls import NOTE_CHARS_MAX, silences_in
 from headworks.model.alert_rules import AlarmDetail, rule_unit, split_alarm_id
 from headworks.model.alerts import Alert, AlertAcknowledged
+from headworks.model.devices import split_device_id
 from headworks.model.merged_response import Unreachable, with_node_suffix
 from headworks.model.state import State
 from headworks.names import on_node, short, short_names, split_node, unit_of
@@ -327,7 +328,7 @@ def _resolve_subject(state: State, name: str) -> str:
     try:
         unit = unit_of(names.resolve(name, state.instances)[0])
     except Error:
-        raise _not_found(name) from None
+        return _failure_of_device(state, name)
     if unit in state.alerts:
         return unit
     related = [subject for subject in state.alerts if unit in map(unit_of, subject.split(":"))]
@@ -336,6 +337,15 @@ def _resolve_subject(state: State, name: str) -> str:
     if not related:
         raise _not_found(unit)
     return related[0]
+
+
+def _failure_of_device(state: State, key: str) -> str:
+    matches = [subject for subject in state.alerts if key and split_device_id(subject)[1] == key]
+    if len(matches) > 1:
+        raise Refused(f"cannot choose among the alerts for {key}", hint=f"name one of: {', '.join(matches)}")
+    if not matches:
+        raise _not_found(key)
+    return matches[0]
 
 
 def _not_found(subject: str) -> NotFound:

@@ -193,6 +193,8 @@ def _problem(snapshot: Snapshot, names: list[str], waiting: list[str]) -> Proble
 def _platform_problems(conditions: list[Condition]) -> Iterator[PlatformProblem]:
     """The conditions other than those of this node's units, which are explained separately."""
     for condition in conditions:
+        if condition.kind == Kind.STAGE_WARNING and condition.pending:
+            continue  # it only sums up devices, each of which is listed
         if condition.kind != Kind.UNIT or condition.node:
             fault = fault_id(condition) if condition.kind in FAULT_KINDS else ""
             text = f"topics: {condition.text}" if condition.kind == Kind.TOPICS else condition.text

@@ -1,0 +1,226 @@
+"""The state and the conditions of devices, from a stage's feed to the table, in simulated time."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from headworks.devices.conditions import LISTED_MAX, device_conditions, with_devices
+from headworks.devices.last_seen import LastSeen
+from headworks.devices.search import Device, DeviceFilter, select
+from headworks.devices.table import DeviceTable
+from headworks.foundation.redact import Redactor
+from headworks.model.alerts import Alert, Problem
+from headworks.model.conditions import Condition, ConditionRegistry
+from headworks.model.device_readings import DeviceFault, DeviceUpdate, SourceStatus
+from headworks.stage.devices.feed import DeviceFeed
+from headworks.streams.log.record_batch import Record
+from headworks.values import Value
+from support.config import loaded_from
+
+STAGE = "main/in"
+POLLED = SourceStatus(is_list=True, is_exhaustive=True, every_s=10)
+DEAD = DeviceFault("no response", is_unreachable=True)
+
+
+class Plant:
+    """One stage and its system process."""
+
+    def __init__(self, directory: Path, keys: str = "", more: str = "", version: int = 2) -> None:
+        self.directory = directory
+        text = f"version: {version}\nplatform: test\ntopics: {{readings: {{device_labels: line}}}}\n{more}\n"
+        text += f"stages: {{in: {{from: 'mqtt://127.0.0.1/#', to: readings, {keys}}}}}"
+        self.spec = loaded_from(directory, text).spec
+        self.now_s = 1000.0
+        self.problem: str | None = ""
+        self.start_system()
+        self.start_stage()
+
+    def start_system(self) -> None:
+        self.table = DeviceTable(self.directory, lambda _: self.problem, lambda: self.now_s)
+        asyncio.run(self.table.load())
+        self.table.configure(self.spec)
+
+    def start_stage(self) -> None:
+        self.feed = DeviceFeed("readings", "mqtt", {}, lambda: self.now_s)
+        self.confirmed = 0
+
+    def after(self, gap_s: float, **messages: Any) -> None:
+        self.now_s += gap_s
+        self.feed.add([Record(key.encode(), json.dumps(value).encode()) for key, value in messages.items()])
+        encoded = msgspec.msgpack.encode(self.feed.update_after(self.confirmed))
+        self.confirmed = self.table.update(STAGE, msgspec.msgpack.decode(encoded, type=DeviceUpdate))
+
+    def every_minute(self, **messages: Any) -> None:
+        for gap_s in (0, 60, 58, 63, 59, 60, 60, 60):
+            self.after(gap_s, **messages)
+
+    def poll(self, **faults: DeviceFault) -> None:
+        self.feed.observe(msgspec.structs.replace(POLLED, faults=faults))
+        self.after(1, **{f"p{n}": {"line": n % 2, "bar": 3} for n in range(3)})
+
+    def devices(self, **chosen: Any) -> list[Device]:
+        return select(self.table, DeviceFilter(**chosen), slice(None)).devices
+
+    def states(self) -> list[str]:
+        return [device.state for device in self.devices()]
+
+    def failures(self) -> list[str]:
+        return [item.id.replace(f"{STAGE}:", "") for item in device_conditions(self.table, {})]
+
+
+@pytest.mark.parametrize(("version", "failures"), [(1, []), (2, ["device:oven"])])
+def test_a_device_is_stale_within_three_of_its_own_intervals(tmp_path: Path, version: int, failures: list[str]) -> None:
+    plant = Plant(tmp_path, version=version)
+    plant.every_minute(oven=180.5)
+    plant.after(125)
+    assert plant.states() == ["good"] and not plant.failures()
+    plant.after(30)
+    assert plant.states() == ["stale"] and plant.failures() == failures
+    plant.after(9000, oven=180.5)
+    assert plant.states() == ["good"] and not plant.failures()
+    assert round(plant.devices()[0].interval_s) == 60, "an outage does not change the interval"
+
+
+def test_switches_bursts_and_irregular_events_are_never_stale(tmp_path: Path) -> None:
+    plant, chance = Plant(tmp_path), random.Random(1)
+    for number in range(50):
+        plant.after(60, door={"open": number % 2})
+    for number in range(50):
+        plant.after(chance.expovariate(1 / 60), level=number)
+    for number in range(50):
+        plant.after(0.1, setpoint=number)
+    plant.after(86400)
+    assert plant.states() == ["good"] * 3
+    plant.problem = "connection refused"
+    assert plant.states() == ["disconnected"] * 3
+
+
+@pytest.mark.parametrize(("interval", "state"), [("changes", "good"), ("1h", "good"), ("2m", "stale")])
+def test_a_declared_interval_replaces_the_learned_one(tmp_path: Path, interval: str, state: str) -> None:
+    plant = Plant(tmp_path, f"device_interval: {interval}", version=1)
+    plant.every_minute(oven=180)
+    plant.after(301)
+    assert plant.states() == [state] and bool(plant.failures()) == (state == "stale")
+
+
+def test_a_rule_on_silence_makes_a_device_stale_without_a_second_alert(tmp_path: Path) -> None:
+    plant = Plant(tmp_path, more="alerts: {rules: {quiet: {topic: readings, silent_for: 5m, key: 'oven*'}}}")
+    plant.every_minute(oven1=180)
+    plant.after(0, oven2=180, door=True)
+    plant.after(310)
+    assert plant.states() == ["good", "stale", "stale"] and not plant.failures()
+
+
+def test_a_field_that_is_no_longer_sent_is_stale_on_its_own(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    plant.every_minute(oven={"celsius": 180, "kw": 3})
+    plant.every_minute(oven={"kw": 3})
+    (oven,) = plant.devices()
+    assert (oven.state, [reading.state for reading in oven.readings]) == ("good", ["stale", "good"])
+
+
+def test_intervals_and_ages_survive_restarts(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    plant.every_minute(dead=5, dying=5)
+    plant.every_minute(dying=5)
+    plant.start_system()  # after a crash, without a snapshot
+    plant.after(1)
+    plant.after(1)
+    assert plant.states() == ["stale", "good"]
+    asyncio.run(plant.table.save())
+    plant.now_s = 20.0  # a reboot
+    plant.start_system()
+    plant.start_stage()
+    plant.after(1, dying=5)
+    assert plant.states() == ["stale", "good"]
+    plant.after(160)
+    assert plant.failures() == ["device:dead", "device:dying"]
+
+
+def test_a_failed_broker_is_one_condition_that_names_its_devices(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    plant.every_minute(a10={"line": 2}, a9={"line": 2})
+    plant.feed.observe(SourceStatus(outage="connection refused"))
+    plant.after(600)
+    (condition,) = with_devices(plant.table, [Condition(f"stage:{STAGE}", "blocked")])
+    assert (condition.text, condition.labels) == ("blocked; affects a9, a10", {"line": "2"})
+    assert plant.states() == ["disconnected"] * 2 and not plant.failures()
+    plant.feed.observe(SourceStatus())
+    plant.after(50, a9={"line": 2})
+    assert plant.states() == ["stale", "good"] and not plant.failures()
+    plant.after(110, a9={"line": 2})
+    assert plant.failures() == ["device:a10"]
+
+
+def test_devices_that_fall_silent_together_share_one_condition(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    plant.every_minute(a=5, b=5, c=5)
+    plant.after(160)
+    assert plant.failures() == ["gateway:mqtt"]
+    plant.after(10, a=5)
+    assert not plant.failures()
+    plant.every_minute(a=5, b=5)
+    assert plant.failures() == ["device:c"]
+
+
+def test_a_frozen_or_stopped_stage_disconnects_its_devices_and_values(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    plant.poll()
+    values = [Value("p1.bar", 3, 0, "good", by, 1) for by in (STAGE, "main/program")]
+    assert [value.state for value in plant.table.with_states(values)] == ["good", msgspec.UNSET]
+    plant.now_s += 26
+    assert {device.reason for device in plant.devices()} == {"the stage is not responding"} and not plant.failures()
+    plant.poll()
+    plant.problem = None
+    assert {device.reason for device in plant.devices()} == {"the stage is not running"}
+    assert plant.table.with_states(values)[0].state == "disconnected"
+
+
+def test_polled_devices_fail_alone_or_with_their_gateway(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    plant.poll(p0=DEAD, p1=DeviceFault("illegal address"))
+    assert plant.states() == ["disconnected", "bad", "good"] and plant.failures() == ["device:p0", "device:p1"]
+    behind = DeviceFault("gateway is unavailable", is_unreachable=True, gateway="hub:502")
+    plant.poll(p0=behind, p1=behind)
+    assert plant.failures() == ["gateway:hub:502"]
+
+
+def test_a_flood_lists_few_conditions_and_keeps_those_with_alerts(tmp_path: Path) -> None:
+    plant, registry = Plant(tmp_path), ConditionRegistry()
+    plant.poll(**{f"p{n}": DEAD for n in range(50)})
+    first = f"device:{STAGE}:p49"
+    registry.set("devices", device_conditions(plant.table, {first: Alert(Problem(first, ""), 0, 0, 0)}))
+    listed = [condition.id for condition in registry.all()]
+    assert (listed[0], listed[LISTED_MAX:]) == (first, [f"device:{STAGE}:+"])
+    assert [condition.group for condition in registry.grouped()] == listed[-1:] * 30
+
+
+def test_devices_are_found_by_label_and_state(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    plant.poll(p2=DEAD)
+    plant.after(1, p10={"line": "hunter22"})
+
+    def keys(**chosen: Any) -> list[str]:
+        return [device.key for device in plant.devices(**chosen)]
+
+    assert keys(labels=["line=0"]) == keys(search="Line0") == ["p0", "p2"]
+    assert keys(labels=["line!=1"], state="failed") == ["p2"]
+    assert keys(order="state") == ["p2", "p0", "p1", "p10"]
+    assert keys(search="hunt") and not keys(search="hunt", redactor=Redactor(["hunter22"]))
+
+
+def test_the_devices_of_an_unreachable_node_are_disconnected(tmp_path: Path) -> None:
+    plant, last_seen = Plant(tmp_path), LastSeen()
+    plant.poll()
+    last_seen.record("edge", plant.devices(), DeviceFilter())
+    last_seen.record("edge", [], DeviceFilter(labels=["line=1"]))
+    last_seen.forget("p2")
+    (device,) = last_seen.select("edge", DeviceFilter(state="failed"), slice(None)).devices
+    assert (device.key, device.state, device.readings[0].state) == ("p0", "disconnected", "disconnected")
