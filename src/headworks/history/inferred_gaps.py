@@ -19,10 +19,9 @@ from headworks.history.files.lineage import (
     Ends,
     FileGap,
     Lineage,
+    committed_lineage,
     date_counts,
     ends_of,
-    lineage_path,
-    read_lineage,
     topic_ids,
     written_rows,
 )
@@ -46,7 +45,7 @@ class Continuity(NamedTuple):
 class ArchiveGaps:
     """`missing` has the periods that lack a file. The oldest files do not count, because users prune archives."""
 
-    def __init__(self, storage: Storage, index: FileIndex, corrected: Sequence[tuple[int, int]]) -> None:
+    def __init__(self, storage: Storage, index: FileIndex, corrected: Sequence[tuple[int, int]] = ()) -> None:
         self._corrected = corrected
         self._storage, self._index = storage, index
         self._topic_id = ""
@@ -86,7 +85,7 @@ class ArchiveGaps:
         storage = self._storage
         if not isinstance(storage, DirectoryStorage):
             return Lineage()
-        lineage = read_lineage(lineage_path(storage.directory, storage.prefix + writer))
+        lineage = committed_lineage(storage, writer)
         lineage.note_missing({file.name.text for file in files})
         has_lost_rows = lineage.complete_from_ms > 0
         self._gaps += (gap._replace(rows=0) if has_lost_rows else gap for gap in lineage.gaps)

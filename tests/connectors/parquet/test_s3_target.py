@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -20,12 +21,18 @@ from headworks.connectors.parquet.runtime import s3_storage
 from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.connectors.table import parse_address
 from headworks.errors import Conflict, Refused, Unavailable
+from headworks.history.coverage import Gap
 from headworks.history.files import file_index
 from headworks.history.files.file_names import DAY_MS
+from headworks.history.files.recorded_gaps import RecordedGaps
 from headworks.history.inferred_gaps import ArchiveGaps
 from headworks.model.positions import Position
+from headworks.stage.interface import move_position
+from headworks.streams.client.connect import connect
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
 from support import seaweedfs
+from support.broker_server import running
 from support.ports import free_port
 from support.routes import target_at
 from support.scripted_server import Seen, response, scripted
@@ -224,3 +231,21 @@ def test_retention_reads_each_footer_once_and_keeps_the_position(endpoint: str, 
             target_at(f"{address}&retention=5d", "main.copy.to.lake").maintenance.run_once()
         assert len(ranges) == 4 and all(ranges) and seaweedfs.numbers(endpoint, "expiring") == [1, 2]
         assert target.head().positions == {0: Position(3)}
+
+
+def test_a_gap_is_committed_with_the_position_and_repeated_by_later_commits(endpoint: str, tmp_path: Path) -> None:
+    address = f"parquet:s3://{seaweedfs.LOGIN}@lake/gap?endpoint={endpoint}"
+    with (
+        running(tmp_path) as broker,
+        connect(str(broker.address)) as client,
+        closing(target_at(address, "main.copy.to.lake")) as target,
+    ):
+        client.create_topic("raw", 1, {})
+        client.producer().append("raw", [Record(None, b"{}", (), 5000)])
+        client.delete_records([("raw", 0)])
+        target.origin, target.source_client = "raw", lambda: client
+        for offset in (0, 1):
+            target.open("raw", [0])
+            move_position(target, "raw", {0: Position(offset, id_of(client, "raw")[0])})
+        deliver(endpoint, "gap", 3)
+        assert RecordedGaps.of(target.head().schema).gaps == [Gap(5000, 5001, "missed", 1)]

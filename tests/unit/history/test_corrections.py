@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
+from contextlib import closing
 from decimal import Decimal
 
 import pyarrow as pa
 import pytest
 
-from headworks.errors import Corrupt, NotFound, Refused, Unavailable
+from headworks.errors import Conflict, Corrupt, NotFound, Refused, Unavailable
+from headworks.history.archives import corrected_periods
 from headworks.history.changes import editor
 from headworks.history.changes.edits import Deduplicate, Delete, Retype, RowSelection, Update
 from headworks.history.files import day_files, journal
 from headworks.history.files.handshake import Handshake
+from headworks.stage.recompute.messages import Archive
+from headworks.stage.recompute.ranges import ALL_TIME
+from headworks.stage.recompute.source_input import SourceInput
+from headworks.stage.recompute.topic_snapshot import TopicSnapshot
 from support.history import ArchivedTopic, at, bag, row
 
 EVERYTHING = RowSelection()
@@ -41,6 +48,33 @@ def test_deleted_rows_do_not_return_from_the_topic(history, options):
     history.undo(2)
     history.undo(1)
     history.check(*rows)
+
+
+def test_a_recompute_reads_loaded_and_corrected_days_although_the_topic_is_complete(history):
+    archive, topic = (
+        Archive(str(history.storage.directory), f"main.{history.storage.prefix}.to.parquet.x"),
+        history.topic,
+    )
+
+    def read():
+        with closing(SourceInput(history.cluster, topic, topic, archive)) as source:
+            coverage = source.open()
+            assert not (coverage.gaps or coverage.complete_from_ms or source.warnings)
+            records = source.read(TopicSnapshot(history.cluster, topic), ALL_TIME, None, archive=True)
+            return [json.loads(record.value)["v"] for record in records]
+
+    history.load(row("a", 1.5, v=2), row("b", 1, v=1))
+    assert read() == [1, 2]
+    history.archive(row("c", 2, v=3), row("a", 4, v=5))
+    history.change(Update(keys("c"), {"v": "v * 10"}))
+    history.send(row("a", 2.5, v=4))
+    assert read() == [1, 2, 30, 4, 5]
+    with closing(SourceInput(history.cluster, topic, topic, archive)) as source:
+        source.open()
+    history.undo(1)
+    with pytest.raises(Conflict, match="has just been corrected"):
+        source.check_uncorrected()
+    assert corrected_periods(archive.directory, archive.group) == [(at(2), at(2) + 1)]
 
 
 def test_a_preview_changes_no_file(history):

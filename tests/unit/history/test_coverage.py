@@ -26,7 +26,7 @@ from headworks.stage.recompute import steps
 from headworks.stage.recompute.messages import ColumnSum
 from headworks.stage.recompute.ranges import TimeRange
 from headworks.streams.client.connect import connect
-from headworks.streams.client.deletions import deletions_of
+from headworks.streams.client.deletions import deletions_of, expiring_offsets
 from headworks.streams.log.record_batch import Record
 from support.broker_server import running
 from support.recomputes import FILES, SUM, TABLE, TENFOLD, Pipeline, at, rows
@@ -223,6 +223,20 @@ def test_the_archive_is_read_only_if_the_topic_cannot_warm_the_state(plant):
     assert rows(TABLE) == [None, 1, 2, 4]
 
 
+def test_state_is_not_carried_across_a_gap(plant):
+    plant.send(101)
+    plant.archive()
+    plant.send(102)
+    plant.stage(plant.middle, DELTA)
+    plant.stage(TABLE, "", "store", plant.middle)
+    plant.expire()
+    plant.deliver(104, 108)
+    with pytest.raises(Refused, match="no earlier record to warm the state of 1 key"):
+        plant.recompute(104)
+    assert plant.recompute().range.start_ms == at(104) + 1
+    assert rows(TABLE) == [None, 1, 2, 4]
+
+
 @pytest.mark.parametrize("is_merged", [False, True])
 def test_the_archive_has_the_records_of_a_recreated_topic(plant, is_merged):
     plant.send(2)
@@ -277,6 +291,16 @@ def test_buffered_records_are_written_when_a_deletion_overtakes_the_reader(plant
     plant.archive()
     values, (gap,) = plant.history()
     assert values == [1, 2] and gap.end_ms == at(3) + 1
+
+
+def test_the_expiry_of_an_external_cluster_follows_from_its_retention(plant, broker):
+    pytest.importorskip("confluent_kafka")
+    plant.send(FIRST, 1, FIRST)
+    plant.client.change_configs(plant.source, {"retention.ms": str(12 * DAY_MS)})
+    with connect(f"kafka://{broker}") as client:
+        assert expiring_offsets(client, plant.source, [0]) == {0: 1}
+        plant.expire()
+        assert deletions_of(client, plant.source, [0]) == {0: (3, [])}
 
 
 def test_a_device_that_lags_does_not_prevent_a_recompute(plant):

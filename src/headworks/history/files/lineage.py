@@ -18,6 +18,7 @@ import pyarrow.parquet as pq
 from headworks.foundation import files
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.origin import NO_TOPIC, file_origin
+from headworks.history.files.storage import DirectoryStorage
 from headworks.model.positions import topic_id
 
 POSITIONS = b"headworks.positions"  # metadata of an original file: [offset, note] by partition
@@ -143,4 +144,12 @@ def read_lineage(path: Path) -> Lineage:
     """If the file is missing or damaged, no merged file counts as complete."""
     with suppress(FileNotFoundError, msgspec.DecodeError):
         return msgspec.json.decode(path.read_bytes(), type=Lineage)
+    return Lineage()
+
+
+def committed_lineage(storage: DirectoryStorage, writer: str) -> Lineage:
+    """`read_lineage` for a reader, which may find an interrupted commit."""
+    with suppress(FileNotFoundError, msgspec.DecodeError):
+        name = lineage_path(storage.directory, storage.prefix + writer).name
+        return msgspec.json.decode(storage.read_hidden(name), type=Lineage)
     return Lineage()

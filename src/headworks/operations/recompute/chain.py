@@ -120,6 +120,8 @@ class Chain:
         if not coverage.complete_from_ms and self._has_older_rows(oldest_ms, marks, computed):
             coverage = msgspec.structs.replace(coverage, complete_from_ms=coverage.oldest_ms + 1)
             period = self._range(coverage, period.end_ms, grids)
+        if self._order.start_ms is None and period.start_ms and (needs_archive or warm_from_ms):
+            period = self._warmed(period, computed, grids)
         compared = list(self._compare(period, marks, is_truncated=bool(coverage.complete_from_ms or warm_from_ms)))
         if unread_ms and any(report.is_cold for report in compared):
             self._attempted = period
@@ -141,6 +143,11 @@ class Chain:
             overtaken,
             min(coverage.archive_until_ms, period.end_ms) if needs_archive else 0,
         )
+
+    def _warmed(self, period: TimeRange, computed: Sequence[Report], grids: Sequence[WindowGrid]) -> TimeRange:
+        """After a gap or an expiry, `earliest` leaves the first records to warm the state."""
+        start_ms = round_up(max(period.start_ms, *(report.warmed_ms for report in computed)), grids)
+        return period._replace(start_ms=start_ms) if start_ms < period.end_ms else period
 
     def _settled(self, coverage: InputCoverage, end_ms: int, grids: Sequence[WindowGrid]) -> TimeRange:
         """A record that was on its way at the marks may now wait for an hour in a window or an unwritten file."""

@@ -98,6 +98,7 @@ class Report(msgspec.Struct, omit_defaults=True):
     closed_ms: int = 0  # the end of its closed windows
     input: InputCoverage = InputCoverage()
     is_cold: bool = False  # state lacks earlier records
+    warmed_ms: int = 0  # after the first record of each key that appears within a day of the range's start
     arrived_ms: int = NEVER_MS  # of the oldest record that has arrived for the range since the previous mark
     oldest_record_ms: int = NEVER_MS  # of the input
     oldest_result_ms: int = NEVER_MS

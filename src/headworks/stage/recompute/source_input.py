@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
-from headworks.history.archives import directory_history
+from headworks.history.archives import corrected_periods, directory_history
 from headworks.history.coverage import Gap, without
 from headworks.history.topic_chunks import TopicPart, records_in
 from headworks.history.topic_coverage import TopicCoverage
@@ -37,6 +37,7 @@ class SourceInput:
         self._parts = list[TopicPart]()
         self._archive_until_ms = 0
         self._starts = dict[int, int]()
+        self._corrected: list[tuple[int, int]] | None = None
         self.warnings = list[str]()
 
     def open(self) -> InputCoverage:
@@ -52,6 +53,16 @@ class SourceInput:
         """Release the archive."""
         self._history = None
         self._lock.close()
+
+    def check_uncorrected(self) -> None:
+        """Raises Conflict if the history has been changed since `open`. The results would revert that change."""
+        archive = self._archive
+        if (
+            archive
+            and self._corrected is not None
+            and self._corrected != corrected_periods(archive.directory, archive.group)
+        ):
+            raise Conflict(f"cannot recompute: {self._topic} has just been corrected", hint="try again", code=OVERTAKEN)
 
     @property
     def _hint(self) -> str:
@@ -73,6 +84,7 @@ class SourceInput:
 
     def _open_history(self, archive: Archive) -> InputCoverage | None:
         opening = directory_history(archive.directory, archive.group, self._origin, self._client, self._topic)
+        self._corrected = corrected_periods(archive.directory, archive.group)
         history = self._lock.enter_context(opening)
         until_ms = NEVER_MS if archive.is_required else min(history.topic_suffices_from_ms(), NEVER_MS)
         if not until_ms:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from headworks.connectors.table import parse_address
 from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
+from headworks.history.files.file_names import DAY_MS
 from headworks.history.record_sort import sorted_records
 from headworks.model.stages import target_of_group, without_topic_options
 from headworks.native.inherited_files import descriptor_of
@@ -190,6 +191,8 @@ class StageSteps:
                 findings = report.doubts if MISSING_FIELD in warning else report.warnings
                 findings.append(f"{job.name}: {warning}")
         self._spool.flush()
+        first_day_ms = min(request.range.start_ms + DAY_MS, request.range.end_ms)
+        report.warmed_ms = max((at + 1 for at in self._first_times.values() if at < first_day_ms), default=0)
         if rejected_count:
             report.warnings.append(f"{job.name} fails on {pluralize(rejected_count, 'record')}: {first_reason}")
         return report
@@ -284,6 +287,7 @@ class StageSteps:
 
     def _replace(self, request: StepRequest) -> Report:
         report = Report()
+        self._source_input.check_uncorrected()
         for delivery, target in self._targets:
             results = self._counted(self._results(delivery.route, request.range), "wrote")
             check = partial(self._check_arrivals, delivery, request.range)
