@@ -59,8 +59,9 @@ dashboards:                     # pages of the web console
     topic: plc.raw
     period: 8h
     panels:
-      - {value: celsius, key: "pump-*", title: Temperature, unit: °C}
-      - {trend: celsius}
+      - {value: celsius, key: "pump-*", title: Temperature, unit: °C, decimals: 1}
+      - {value: running, labels: line=2, words: [stopped, running]}
+      - {trend: celsius, compare: [{field: setpoint}]}
 
 volumes:                        # named storage, used as ${volume:NAME}
   exports:

@@ -10,7 +10,8 @@ from pathlib import Path
 
 from playwright.sync_api import Page
 
-from support.browser import chromium
+from support.bakery import bakery
+from support.browser import chromium, new_tab
 from support.waterworks import Waterworks, pump_readings, waterworks
 
 IMAGES = Path(__file__).resolve().parents[2] / "docs/images"
@@ -40,6 +41,18 @@ def side_by_side(page: Page, phones: list[bytes]) -> bytes:
     return page.screenshot(omit_background=True)
 
 
+def wall_display() -> bytes:
+    """The wall of `tests/support/bakery.py`, with two alarms and a silent oven."""
+    with bakery() as plant, chromium() as browser:
+        tab = new_tab(browser, plant.login_link(), theme="dark")
+        tab.page.set_viewport_size({"width": 1920, "height": 1080})
+        tab.open("dashboards/hall?wall=1")
+        plant.switch_off("oven-8")
+        tab.page.locator(".tile.stale").wait_for()
+        tab.page.wait_for_timeout(SETTLE_MS)
+        return tab.page.screenshot()
+
+
 def main() -> None:
     """Start the plant, capture its pages, and stop it."""
     with waterworks() as plant, chromium() as browser:
@@ -49,9 +62,8 @@ def main() -> None:
         images = {"console-graph": capture(plant, page, "graph", ".target.trouble", (1440, 620))}
         phones = [capture(plant, page, route, selector, (390, 844)) for route, selector in PHONE_PAGES.items()]
         images["console"] = capture(plant, page, "overview", ".spark", (1360, 620))
-        page.emulate_media(color_scheme="dark")
-        images["console-dashboard"] = capture(plant, page, "dashboards/pumps?wall=1", "canvas", (1440, 810))
         images["console-phone"] = side_by_side(page, phones)
+    images["console-dashboard"] = wall_display()
     for name, png in images.items():
         (IMAGES / f"{name}.png").write_bytes(png)
         print(f"Wrote docs/images/{name}.png")

@@ -2,9 +2,25 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import msgspec
 
+from headworks.model.compatibility import Since
+
 DASHBOARDS_MAX, PANELS_MAX = 50, 24
+COMPARED_MAX, DECIMALS_MAX, WORDS_MAX = 7, 10, 64
+
+
+class ComparedSpec(msgspec.Struct, frozen=True):
+    """A further field in a trend."""
+
+    topic: str
+    field: str
+    key: str = ""
+    labels: tuple[str, ...] = ()
+    title: str = ""
+    unit: str = ""
 
 
 class PanelSpec(msgspec.Struct, frozen=True):
@@ -16,6 +32,10 @@ class PanelSpec(msgspec.Struct, frozen=True):
     key: str = ""  # a glob pattern
     title: str = ""
     unit: str = ""
+    labels: Annotated[tuple[str, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
+    decimals: Annotated[int | None, Since("0.5.0", restarts=False, ignorable=True)] = None
+    words: Annotated[tuple[str, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()  # for 0 or false, 1, …
+    compare: Annotated[tuple[ComparedSpec, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
 
 
 class DashboardSpec(msgspec.Struct, frozen=True):

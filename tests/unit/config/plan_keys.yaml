@@ -62,8 +62,13 @@
   with: {addresses: 10.0.0.1}
   set: {addresses: 10.0.0.2, user_header: X-U, groups_header: X-G, operators: ann}
 - {section: Dashboard, at: dashboards.d, with: {topic: t, panels: [{value: c}]}, set: {title: T, topic: u, period: 6h}}
-- {section: DashboardPanel, at: dashboards.d.panels.0, with: {topic: t, value: c}, set: {value: d, topic: u, key: k, title: T, unit: K}}
-- {section: DashboardPanel, at: dashboards.d.panels.0, with: {topic: t, trend: c}, set: {trend: d}}
+- {section: DashboardPanel, at: dashboards.d.panels.0, with: {topic: t, value: c}, set: {value: d, topic: u, key: k, title: T, unit: K, labels: a=b, decimals: 0, words: [a, b]}}
+- {section: DashboardPanel, at: dashboards.d.panels.0, with: {topic: t, trend: c}, set: {trend: d, compare: [{field: e}]}}
+- section: ComparedField
+  at: dashboards.d.panels.0.compare.0
+  file: {dashboards: {d: {panels: [{topic: t, trend: c}]}}}
+  with: {field: e}
+  set: {field: f, topic: u, key: k, labels: a=b, title: T, unit: K}
 - {section: MachineHealth, at: health, set: {enabled: false, disk: 50%, memory: 50%, cpu: 50%, patience: 1m, folders: /srv}}
 - {section: OutboundConnections, at: outbound, with: {proxy: "http://p:1"}, set: {proxy: "http://p:2", no_proxy: a.example, ca: a.pem}}
 - section: Topic

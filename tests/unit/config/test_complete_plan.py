@@ -77,6 +77,8 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def merged(base: Any, overlay: Any) -> Any:
+    if isinstance(base, list) and isinstance(overlay, list) and len(base) == len(overlay):
+        return list(map(merged, base, overlay))
     if not (isinstance(base, dict) and isinstance(overlay, dict)):
         return overlay
     return base | {key: merged(base.get(key), value) for key, value in overlay.items()}

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from headworks.config import Checks, ConfigError, load
-from headworks.model.dashboards import DashboardSpec, PanelSpec
+from headworks.model.dashboards import ComparedSpec, DashboardSpec, PanelSpec
 from headworks.model.specs import PlatformSpec
 from headworks.model.thresholds import fields_in, thresholds_in
 
@@ -24,6 +24,14 @@ def test_panels_inherit_the_topic_and_change_the_digest(tmp_path: Path) -> None:
     assert spec.digest != platform(tmp_path, "").digest
 
 
+def test_a_comparison_inherits_the_devices_unless_it_selects_its_own(tmp_path: Path) -> None:
+    trend = "{trend: x, labels: line=2, compare: [{field: y}, {topic: b, key: roof}]}"
+    spec = platform(tmp_path, f"hall: {{topic: a, panels: [{trend}, {{value: x, words: [off, on]}}]}}")
+    chart, tiles = spec.dashboards[0].panels
+    assert chart.compare == (ComparedSpec("a", "y", labels=("line=2",)), ComparedSpec("b", "x", "roof"))
+    assert tiles.words == ("off", "on")
+
+
 @pytest.mark.parametrize(
     ("dashboards", "message"),
     [
@@ -33,6 +41,11 @@ def test_panels_inherit_the_topic_and_change_the_digest(tmp_path: Path) -> None:
         ("a: {topic: t, panels: [{key: x}]}", "either `value` or `trend`"),
         ("a: {topic: t, panels: []}", "1 to 24 panels"),
         ("a: {topic: t, period: 1s, panels: [{value: x}]}", "between 1m and 366d"),
+        ("a: {topic: t, panels: [{value: x, decimals: 101}]}", "between 0 and 10"),
+        ("a: {topic: t, panels: [{value: x, words: [running]}]}", "2 to 64"),
+        ("a: {topic: t, panels: [{value: x, compare: [{field: y}]}]}", "only to a panel with `trend`"),
+        ("a: {topic: t, panels: [{trend: x, compare: [{title: y}]}]}", "a comparison needs"),
+        ("a: {topic: t, panels: [{trend: x, compare: [{topic: 'a b'}]}]}", "invalid topic name"),
         ("a/b: {topic: t, panels: [{value: x}]}", "invalid dashboard name"),
     ],
 )

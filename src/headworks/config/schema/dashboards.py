@@ -2,14 +2,30 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from pydantic import Field
 
-from headworks.config.schema.field_types import Constant, Duration
+from headworks.config.schema.field_types import Constant, Duration, Integer
+from headworks.config.schema.history import StoredIn
+from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.section import Section
+from headworks.model.dashboards import PanelSpec
+
+
+class ComparedField(Section):
+    """A further field in a trend. Unless it has `key` or `labels`, it shows the same devices as its panel."""
+
+    field: Constant = Field(default="", description="Field that is charted. Default: the panel's.")
+    topic: Constant = Field(default="", description="Topic to read. Default: the panel's.")
+    key: Constant = Field(default="", description="Glob pattern for the record keys.")
+    labels: LabelSelectors = Field(default=[], description="Label selectors that the devices must match.")
+    title: Constant = Field(default="", description="Name in the legend. Default: the field's name.")
+    unit: Constant = Field(default="", description="Unit of measurement. If it differs, the right axis is used.")
 
 
 class DashboardPanel(Section):
-    """One numeric or boolean field, for up to 64 keys. Set either `value` or `trend`."""
+    """Tiles or a chart for a numeric or boolean field. Set either `value` or `trend`."""
 
     value: Constant = Field(default="", description="Field whose latest value is shown, such as `tank.level`.")
     trend: Constant = Field(default="", description="Field that is charted, with the thresholds of its alert rules.")
@@ -17,6 +33,19 @@ class DashboardPanel(Section):
     key: Constant = Field(default="", description="Glob pattern for the record keys, such as `pump-*`. Default: all.")
     title: Constant = Field(default="", description="Heading of the panel. Default: the field's name.")
     unit: Constant = Field(default="", description="Unit of measurement, such as `bar`.")
+    labels: Annotated[LabelSelectors, StoredIn(PanelSpec, "labels")] = Field(
+        default=[], description="Label selectors that the devices must match, such as `line=2`."
+    )
+    decimals: Annotated[Integer | None, StoredIn(PanelSpec, "decimals")] = Field(
+        default=None, description="Decimal places of a `value`, up to 10. Default: three or four significant digits."
+    )
+    words: Annotated[list[Constant], StoredIn(PanelSpec, "words")] = Field(
+        default=[],
+        description="Words for a `value` of false and true, such as `[stopped, running]`, or for the codes 0 to 63.",
+    )
+    compare: Annotated[list[ComparedField], StoredIn(PanelSpec, "compare")] = Field(
+        default=[], description="Up to 7 further fields in the chart of a `trend`."
+    )
 
 
 class Dashboard(Section):

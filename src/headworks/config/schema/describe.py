@@ -30,7 +30,7 @@ from headworks.config.schema.bindings import Bind
 from headworks.config.schema.broker import Broker, BrokerUser, ListenerTls
 from headworks.config.schema.console import Console, Proxy
 from headworks.config.schema.containers import ContainerMount
-from headworks.config.schema.dashboards import Dashboard, DashboardPanel
+from headworks.config.schema.dashboards import ComparedField, Dashboard, DashboardPanel
 from headworks.config.schema.data import Data, DataSnapshot
 from headworks.config.schema.data_triggers import DataTrigger, FileTrigger
 from headworks.config.schema.field_lookup import (
@@ -367,6 +367,7 @@ def page() -> str:
         ("`backup`", Backup, None), ("`outbound`", OutboundConnections, None),
         ("`console`", Console, None), ("`console.proxy`", Proxy, None),
         ("`dashboards.*`", Dashboard, None), ("`dashboards.*.panels`", DashboardPanel, None),
+        ("`dashboards.*.panels.compare`", ComparedField, None),
         ("`topics.*`", Topic, None), ("`topics.*.retention`", Retention, None),
         ("`topics.*.schema`", RecordSchema, None), ("`volumes.*`", Volume, None),
         ("`calendars.*`", Calendar, None), ("`blackouts.*`", Blackout, None),

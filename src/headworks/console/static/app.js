@@ -1,7 +1,7 @@
 // The application shell: menu, clock, login and connection banners. Start reading here; `console/__init__.py` explains how to add
 // a page.
 
-import { connect, isLost, isRefused, known, loadMe, loadZones, logIn, logOut, now, on, setLive } from "./connection.js";
+import { connect, isLost, isOutdated, isRefused, known, loadMe, loadZones, logIn, logOut, now, on, setLive } from "./connection.js";
 import { notice, updateButtons } from "./actions.js";
 import { remembered } from "./choices.js";
 import { showKeys } from "./keys.js";
@@ -20,12 +20,11 @@ const SLOW_MS = 500; // before a loading indicator appears
 const NODES_MAX = 5; // named in a banner
 const ICON_COUNT_MAX = 99;
 const NOT_LIVE = "A reverse proxy must forward WebSockets, and `console: {url: …}` must be set to this address. ";
+const PLANT_ROLES = ["viewer", "responder"]; // their menu shows the engineering pages on request
 let view = null;
 let platform = "Headworks";
 
 // --- the menu
-
-const isOutdated = () => isLost() || Boolean(known.away);
 
 /** A data URL, because the icon must also change while the server is unreachable. */
 const iconWith = (text, colour) => `data:image/svg+xml,${encodeURIComponent(new XMLSerializer().serializeToString(s("svg", { viewBox: "0 0 16 16" },
@@ -37,6 +36,7 @@ byId("more").addEventListener("click", () => showMore(byId("more").getAttribute(
 for (const element of [byId("nav"), main]) element.addEventListener("click", () => showMore(false));
 
 function drawMenu() {
+  document.documentElement.toggleAttribute("data-plant-menu", PLANT_ROLES.includes(known.me?.role));
   const current = view && (view.name.within ?? view.name.name);
   const wrong = Math.max(known.alerts?.all ?? 0, lostNodes().length); // a lost node is noticed before it is a condition
   const counts = { overview: wrong, units: known.counts?.all };

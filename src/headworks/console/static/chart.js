@@ -67,7 +67,7 @@ export class Chart {
   }
 
   size() {
-    return { width: this.area.clientWidth || 300, height: this.height };
+    return { width: this.area.clientWidth || 300, height: this.area.clientHeight || this.height };
   }
 
   /** Resolve a CSS variable for the current theme, which a canvas cannot do. */
@@ -104,12 +104,12 @@ export class Chart {
     return this.limit === null ? [] : [this.limit];
   }
 
-  drawLimit(plot, limit) {
+  drawLimit(plot, limit, scale = "y") {
     const { ctx, bbox } = plot;
     ctx.save();
     Object.assign(ctx, { strokeStyle: this.colour("bad"), lineWidth: 2 * devicePixelRatio });
     ctx.setLineDash([6 * devicePixelRatio, 4 * devicePixelRatio]);
-    ctx.stroke(new Path2D(`M${bbox.left} ${plot.valToPos(limit, "y", true)}h${bbox.width}`));
+    ctx.stroke(new Path2D(`M${bbox.left} ${plot.valToPos(limit, scale, true)}h${bbox.width}`));
     ctx.restore();
   }
 }

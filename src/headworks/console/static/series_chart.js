@@ -2,7 +2,7 @@
 
 import { Chart } from "./chart.js";
 import { drawSpans } from "./chart_spans.js";
-import { Fault, known } from "./connection.js";
+import { Fault, known, on } from "./connection.js";
 import { h, many, zone } from "./parts.js";
 import { patch } from "./patch.js";
 import { local } from "./zone.js";
@@ -11,9 +11,11 @@ export const SERIES_MAX = 64; // as on the server
 const COLOURS = 16; // in console.css; further series repeat them with dashes
 const DASHES = [[], [8, 4], [2, 3], [8, 3, 2, 3]];
 const DENSE_POINTS = 500; // a series with more gets a thin line
+const LISTED_LIMITS = 3; // of one rule in a legend
 const HEIGHT_PX = 280;
 const POLL_MS = 1000;
-const REST_FACTOR = 4; // a slow poll is followed by a longer pause
+const REST_FACTOR = 4; // two slow polls in a row are followed by a longer pause; one may be a stall
+const RETRY_MS = 5000;
 const POLL_MS_MAX = 300_000;
 const SPAN_S_MIN = 0.01;
 const DAY_S = 86400;
@@ -35,20 +37,26 @@ function timeLabels(ticks, step_s) {
 
 /** Calls `load` and then `show(fault)` repeatedly while the page is visible and live. Returns a function that polls at once. */
 export function poll(view, load, show, every_ms = POLL_MS) {
-  let timer = 0, busy = false, requested = false;
+  let timer = 0, busy = false, requested = false, previous_ms = 0;
   async function run() {
     if (busy || view.over) return;
     clearTimeout(timer);
     const began = performance.now();
+    let pause_ms = Math.min(every_ms, RETRY_MS);
     if (requested || !(known.stopped || document.hidden)) {
       [busy, requested] = [true, false];
       const fault = await load().then(() => null, (error) => { if (error instanceof Fault) return error; throw error; });
       busy = false;
+      const took_ms = began < known.reconnected ? 0 : performance.now() - began;
+      pause_ms = Math.max(fault ? pause_ms : every_ms, REST_FACTOR * Math.min(took_ms, previous_ms));
+      previous_ms = took_ms;
       if (!view.over) show(fault);
     }
-    timer = setTimeout(run, requested ? 0 : Math.min(POLL_MS_MAX, Math.max(every_ms, REST_FACTOR * (performance.now() - began))));
+    timer = setTimeout(run, requested ? 0 : Math.min(POLL_MS_MAX, pause_ms));
   }
-  return () => { requested = true; run(); };
+  const refresh = () => { requested = true; run(); };
+  view.leave(on("reconnected", () => { if (!document.hidden) refresh(); }));
+  return refresh;
 }
 
 export class SeriesChart extends Chart {
@@ -56,6 +64,7 @@ export class SeriesChart extends Chart {
   constructor(view, onchange = () => {}, height = HEIGHT_PX) {
     super(view, { title: "Time series", format, height });
     Object.assign(this, { series: [], thresholds: [], spans: [], hidden: new Set(), zoom: null, bounds: null, interval_s: 0, onchange });
+    this.textScale = 1;
     this.caption = h("figcaption", { class: "stack" });
     this.spanLayer = h("div", { class: "spans" });
     this.node.replaceChildren(this.area, this.spanLayer, this.caption);
@@ -63,9 +72,9 @@ export class SeriesChart extends Chart {
     this.area.addEventListener("dblclick", () => this.setZoom(null));
   }
 
-  /** `series`: [{ name, points, colour }], with points as from `withGaps` or `toPoints`. */
+  /** `series`: [{ name, points, colour, scale }], with points as from `withGaps` or `toPoints`. The scale "right" has its own axis. */
   async update(series) {
-    const names = JSON.stringify(series.map(({ name, colour, points }) => [name, colour, this.hidden.has(name), points.length > DENSE_POINTS]));
+    const names = JSON.stringify(series.map(({ name, colour, points, scale }) => [name, colour, scale, this.textScale, this.hidden.has(name), points.length > DENSE_POINTS]));
     if (names !== this.names) { this.plot?.destroy(); this.plot = null; }
     Object.assign(this, { series, names });
     const values = series.flatMap(({ points }) => points.map(([, value]) => value)).filter((value) => value !== null);
@@ -109,16 +118,19 @@ export class SeriesChart extends Chart {
     this.onchange(this);
   }
 
-  limits() {
-    return this.thresholds.map(({ value }) => value);
+  limits(scale = "y") {
+    return [...new Set(this.thresholds.filter((limit) => (limit.scale ?? "y") === scale).map(({ value }) => value))];
   }
 
   swatch(index) {
-    return h("i", { class: "swatch", style: { color: `var(--series-${index % COLOURS})` } });
+    return h("i", { class: "swatch", style: { color: `var(--series-${index % COLOURS})`, "border-top-style": index < COLOURS ? "solid" : "dotted" } });
   }
 
   thresholdLegend() {
-    return this.thresholds.map(({ value, label }) => h("span", {}, h("i", { class: "swatch limit" }), `${label}: ${format(value)}`));
+    return [...Map.groupBy(this.thresholds, ({ label }) => label)].map(([label, limits]) => {
+      const values = [...new Set(limits.map(({ value }) => value))].sort((a, b) => a - b).map(format);
+      return h("span", {}, h("i", { class: "swatch limit" }), `${label}: ${values.length > LISTED_LIMITS ? `${values[0]} to ${values.at(-1)}` : values.join(", ")}`);
+    });
   }
 
   describe() {
@@ -144,20 +156,28 @@ export class SeriesChart extends Chart {
       plot.setSelect({ width: 0, height: 0 }, false);
       if (width > 0) this.setZoom([plot.posToVal(left, "x"), plot.posToVal(left + width, "x")]);
     };
+    const { textScale } = this, font = x.font.replace(/\d+/, (px) => Math.round(px * textScale));
+    const hasRight = this.series.some(({ scale }) => scale === "right");
+    const valueScale = (scale) => ({ range: (_plot, low, high) => (low === null ? [null, null] : uPlot.rangeNum(Math.min(low, ...this.limits(scale)), Math.max(high, ...this.limits(scale)), 0.1, true)) });
+    const valueAxis = { ...y, font, space: 36 * textScale, size: (_plot, labels) => 16 + 8 * textScale * Math.max(3, ...(labels ?? []).map((label) => label.length)) };
+    const drawMarks = (plot) => {
+      for (const limit of this.limits("right")) this.drawLimit(plot, limit, "right");
+      drawSpans(this.spanLayer, plot, this.spans);
+    };
     return { // the x-axis has room for the intervals at its ends
       ...options,
-      padding: [10, 36, 0, 0],
+      padding: [10, hasRight ? 0 : 36, 0, 0],
       tzDate: (at) => uPlot.tzDate(new Date(at * 1000), known.zone),
       cursor: { y: false, drag: { x: true, setScale: false, dist: 5 }, hover: { skip: [undefined] } },
       scales: { x: { range: () => this.range().map((at, side) => at + (side ? 1 : -1) * this.interval_s) },
-        y: { range: (_plot, low, high) => (low === null ? [null, null] : uPlot.rangeNum(Math.min(low, ...this.limits()), Math.max(high, ...this.limits()), 0.1, true)) } },
-      axes: [{ ...x, size: 48, space: 80, values: (_plot, ticks, _axis, _space, step_s) => timeLabels(ticks, step_s) },
-        { ...y, space: 36, size: (_plot, labels) => 16 + 8 * Math.max(3, ...(labels ?? []).map((label) => label.length)) }],
-      series: [{}, ...this.series.map(({ name, points, colour: given }, index) => {
+        y: valueScale("y"), right: valueScale("right") },
+      axes: [{ ...x, font, size: 48 * textScale, space: 80 * textScale, values: (_plot, ticks, _axis, _space, step_s) => timeLabels(ticks, step_s) },
+        valueAxis, ...(hasRight ? [{ ...valueAxis, scale: "right", side: 1, grid: { show: false } }] : [])],
+      series: [{}, ...this.series.map(({ name, points, colour: given, scale = "y" }, index) => {
         const number = given ?? index, colour = () => this.colour(`series-${number % COLOURS}`);
-        return { stroke: colour, width: points.length > DENSE_POINTS ? 1 : 2, dash: DASHES[Math.floor(number / COLOURS)], show: !this.hidden.has(name), points: { size: 5, fill: colour, filter: (plot, column, all) => (all ? null : isolated(plot.data[column])) } };
+        return { scale, stroke: colour, width: points.length > DENSE_POINTS ? 1 : 2, dash: DASHES[Math.floor(number / COLOURS) % DASHES.length], show: !this.hidden.has(name), points: { size: 5, fill: colour, filter: (plot, column, all) => (all ? null : isolated(plot.data[column])) } };
       })],
-      hooks: { ...hooks, draw: [...hooks.draw, (plot) => drawSpans(this.spanLayer, plot, this.spans)], setSelect: [select] },
+      hooks: { ...hooks, draw: [...hooks.draw, drawMarks], setSelect: [select] },
     };
   }
 }

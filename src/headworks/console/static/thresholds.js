@@ -24,7 +24,7 @@ export const allRules = () => rules;
 export const escapeGlob = (text) => text.replace(/[*?[]/g, "[$&]");
 
 /** Like Python's `fnmatchcase`. */
-function matchesGlob(text, pattern) {
+export function matchesGlob(text, pattern) {
   const translate = (token) => (token.length > 1 ? token.replace(/[\\^]|\](?!$)/g, "\\$&").replace("[!", "[^") : { "*": ".*", "?": "." }[token] ?? `\\${token}`);
   try {
     return new RegExp(`^${pattern.replace(/\[!?.[^\]]*\]|[*?.+^$()|{}[\]\\]/g, translate)}$`, "s").test(text);

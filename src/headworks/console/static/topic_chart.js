@@ -1,5 +1,6 @@
-// The charts of a topic or an archive, one for each field. The server downsamples, and the URL holds the whole view.
+// The charts of a topic or an archive, one for each field or one for all. The server downsamples, and the URL holds the whole view.
 
+import { loadMarks } from "./alarm_marks.js";
 import { loadChart, now } from "./connection.js";
 import { csvButton } from "./csv.js";
 import { errorTitle, h, many, span } from "./parts.js";
@@ -10,6 +11,8 @@ import { loadRules, thresholdsFor } from "./thresholds.js";
 
 const FIELDS_MAX = 8;
 const SAMPLES_MAX = 500;
+const MARKS_S = 5; // between requests for alarms
+const LAYOUTS = { "": "A chart per field", shared: "One chart", dual: "One chart, two axes" };
 const EXACT_S = 0.001;
 
 const label = (field) => field.replace(/^value\./, "");
@@ -20,7 +23,7 @@ const join = (names) => [...names].map((name) => name.replaceAll("%", "%25").rep
 export class TopicChart {
   /** `source`: { topic } or { archive }. */
   constructor(view, source) {
-    Object.assign(this, { view, source, charts: new Map(), samples: [], listedSamples: [] });
+    Object.assign(this, { view, source, charts: new Map(), marks: new Map(), samples: [], listedSamples: [] });
     this.node = h("section", { class: "panel chart", "aria-label": "Chart" });
     this.refresh = poll(view, () => this.load(), (fault) => {
       const changed = fault !== this.fault || this.result !== this.shown;
@@ -74,11 +77,22 @@ export class TopicChart {
       if (result.series) {
         Object.assign(this, { result, loaded: request, loadedAt: at });
         if (result.samples.length) this.samples = result.samples.map(parseFields);
+        await this.loadMarks();
         break;
       }
       if (request !== this.loaded) this.show();
     }
     if (request !== this.request()) this.refresh();
+  }
+
+  /** The alarms and the limits of the charted devices. */
+  async loadMarks() {
+    if (this.marked?.request === this.loaded && now() - this.marked.at < MARKS_S) return;
+    this.marked = { request: this.loaded, at: now() };
+    const { topic, selection: { fields, by } } = JSON.parse(this.loaded), { series, extent } = this.result;
+    const keys = [...new Set(series.map(({ name }) => name))];
+    const load = async (field) => [field, await loadMarks(this.view, { topic, field: label(field), keys, since: extent[0], until: extent[1] + MARKS_S })];
+    this.marks = new Map(topic && by === "key" && keys.length ? await Promise.all(fields.map(load)) : []);
   }
 
   select(title, chosen, fixed, fields, change) {
@@ -94,7 +108,8 @@ export class TopicChart {
     const slots = unused.length && fields.length < FIELDS_MAX ? [...fields, ""] : fields;
     return [slots.map((field, index) => this.select(index ? `Field ${index + 1}` : "Field", field, { "": "None" }, numbers, (name) => ({ chart: join(slots.with(index, name).filter(Boolean)) }))),
       fields.length > 0 && [this.select("Time axis", time, { timestamp: "Record timestamp" }, this.names(isTime), (name) => ({ time: name, zoom: "" })),
-        this.select("Series", by, { key: "Record key", none: "Single series" }, this.names((value) => typeof value === "string" || Number.isInteger(value)), (name) => ({ by: name, hide: "" }))]];
+        this.select("Series", by, { key: "Record key", none: "Single series" }, this.names((value) => typeof value === "string" || Number.isInteger(value)), (name) => ({ by: name, hide: "" }))],
+      fields.length > 1 && this.select("Layout", this.view.query.layout ?? "", LAYOUTS, [], (layout) => ({ layout, hide: "" }))];
   }
 
   show() {
@@ -102,7 +117,8 @@ export class TopicChart {
     const selection = this.selection(), isCurrent = this.loaded === this.request();
     const status = this.fault ? h("p", { class: "warn small" }, `The chart is not updating. ${errorTitle(this.fault.message)}`)
       : h("p", { class: "soft small" }, isCurrent ? [this.notes(), " ", h("a", { href: this.link(selection) }, "Link to this view")] : `Loading … ${this.pending ? many(this.pending, "point") : ""}`);
-    const body = (selection.fields.length > 0 || this.fault) && h("div", { class: `in stack${isCurrent ? "" : " outdated"}` }, this.result && selection.fields.map((field) => this.figure(field, selection)), status);
+    const groups = this.view.query.layout ? [selection.fields] : selection.fields.map((field) => [field]);
+    const body = (selection.fields.length > 0 || this.fault) && h("div", { class: `in stack${isCurrent ? "" : " outdated"}` }, this.result && groups.map((group) => this.figure(group, selection)), status);
     patch(this.node, [h("header", {}, h("h2", {}, "Chart"), h("div", { class: "tools" }, this.tools(selection), isCurrent && this.result.count > 0 && csvButton(this.source.topic ?? this.source.archive, () => this.result.series))), body].filter(Boolean));
     for (const option of this.node.querySelectorAll("option[selected]")) if (!option.selected) option.selected = true; // removing a field shifts the others
   }
@@ -128,16 +144,21 @@ export class TopicChart {
     return `${location.hash.split("?")[0]}?${new URLSearchParams(Object.entries(query).filter(([, value]) => value !== ""))}`;
   }
 
-  figure(field, { fields, time, by }) {
+  figure(group, { fields, time, by }) {
+    const field = group.join(), isCombined = group.length > 1;
+    const scaleOf = (member) => (this.view.query.layout === "dual" && member !== group[0] ? "right" : "y");
     const { series: all, interval_s } = this.result;
     const names = [...new Set(all.map(({ name }) => name))];
-    const series = all.filter((line) => line.field === field).map(({ name, buckets }) => ({ name: name || field, colour: names.indexOf(name), points: toPoints(buckets, interval_s) }));
+    const series = all.filter((line) => group.includes(line.field)).map(({ name, field: member, buckets }) => ({ points: toPoints(buckets, interval_s), scale: scaleOf(member),
+      ...(isCombined ? { name: `${name} ${label(member)}${scaleOf(member) === "right" ? " (right)" : ""}`.trim() } : { name: name || field, colour: names.indexOf(name) }) }));
     if (!this.charts.has(field)) this.charts.set(field, new SeriesChart(this.view, ({ zoom, hidden }) => this.change({ zoom: zoom?.map((at) => at.toFixed(3)).join(), hide: join(hidden) })));
     const chart = Object.assign(this.charts.get(field), { interval_s, zoom: this.zoom(), hidden: new Set(split(this.view.query.hide)), bounds: all.length ? this.bounds(time) : null });
-    chart.thresholds = thresholdsFor(this.source.topic, label(field), by === "key" ? names : []);
+    const limitsOf = (member) => [...thresholdsFor(this.source.topic, label(member), by === "key" ? names : []), ...this.marks.get(member)?.limits ?? []];
+    chart.thresholds = group.flatMap((member) => limitsOf(member).map((limit) => ({ ...limit, scale: scaleOf(member) })));
+    chart.spans = group.flatMap((member) => this.marks.get(member)?.spans ?? []);
     const isDrawn = series.length > 0 || chart.zoom !== null;
     if (isDrawn) chart.update(series);
-    return h("div", { "data-key": field }, fields.length > 1 && h("h3", { class: "mono" }, label(field)), isDrawn ? chart.node : h("p", { class: "soft" }, "No data."));
+    return h("div", { "data-key": field }, fields.length > group.length && h("h3", { class: "mono" }, label(field)), isDrawn ? chart.node : h("p", { class: "soft" }, "No data."));
   }
 
   notes() {

@@ -6,6 +6,7 @@ import { patch } from "./patch.js";
 import { toPoints } from "./series.js";
 import { SeriesChart } from "./series_chart.js";
 import { escapeGlob } from "./thresholds.js";
+import { valueTexts } from "./value_text.js";
 
 const HISTORY_S = 3600;
 const [SPARK_WIDTH, SPARK_HEIGHT] = [120, 32];
@@ -14,7 +15,7 @@ const [SPARK_WIDTH, SPARK_HEIGHT] = [120, 32];
 export const pathOf = (field) => `value.${field}`;
 
 /** A reading with the precision that suits a glance. */
-const reading = (value) => (typeof value === "number" ? String(Number(Math.abs(value) >= 1000 ? value.toFixed(1) : value.toPrecision(5))) : String(value ?? "–"));
+const reading = (value) => (typeof value === "number" ? String(Number(Math.abs(value) >= 1000 ? value.toFixed(1) : value.toPrecision(5))) : valueTexts([value ?? null], {})[0]);
 
 export const measured = (value, unit) => [reading(value), unit && h("small", {}, ` ${unit}`)];
 
@@ -54,14 +55,15 @@ export class TrendChart extends SeriesChart {
   }
 
   /** `series` and `interval_s` are those of a chart response. `spans` are as in `chart_spans.js`, and the period ends at `until`. */
-  show({ series, interval_s }, period_s, thresholds, { spans = [], until = now() } = {}) {
-    Object.assign(this, { interval_s, thresholds, spans, bounds: [until - period_s, until] });
-    this.update(series.map(({ name, buckets }) => ({ name, points: toPoints(buckets, interval_s) })));
+  show({ series, interval_s, warning = "" }, period_s, thresholds, options = {}) {
+    const { spans = [], until = now() } = options;
+    Object.assign(this, { interval_s, warning, thresholds, spans, bounds: [until - period_s, until] });
+    this.update(series.map(({ name, buckets, scale, interval_s: own_s }) => ({ name, scale, points: toPoints(buckets, own_s ?? interval_s) })));
     return this.node;
   }
 
   describe() {
-    patch(this.caption, [h("div", { class: "legend" }, this.series.length > 1 && this.series.map(({ name }, index) => h("span", {}, this.swatch(index), name)), this.thresholdLegend())]);
+    patch(this.caption, [h("div", { class: "legend" }, this.series.length > 1 && this.series.map(({ name, scale }, index) => h("span", {}, this.swatch(index), name, scale === "right" && " (right axis)")), this.thresholdLegend(), this.warning && h("span", { class: "warn" }, this.warning))]);
   }
 
   /** A display that someone has touched must keep following the present. */
