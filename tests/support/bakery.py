@@ -33,7 +33,7 @@ alerts:
   after: 1s
   rules:
     hot: {topic: readings, when: celsius > high, severity: critical, message: "{key} is too hot"}
-    cold: {topic: readings, when: celsius < 160, message: "{key} is too cold"}
+    cold: {topic: readings, when: celsius < 160, labels: line=3, message: "{key} is too cold"}
 dashboards:
   hall:
     title: Baking hall
@@ -95,9 +95,12 @@ class Bakery:
         """A link for one viewer."""
         return str(self.client.call("POST", "/v1/console/access", {"role": "viewer"})["url"])
 
+    def wait_for_interval(self, key: str) -> None:
+        wait_for(lambda: self.client.call("GET", f"/v1/devices?key={key}")["devices"][0]["interval_s"], "its interval")
+
     def switch_off(self, key: str) -> None:
         """Stop a device once the platform has learned its interval."""
-        wait_for(lambda: self.client.call("GET", f"/v1/devices?key={key}")["devices"][0]["interval_s"], "its interval")
+        self.wait_for_interval(key)
         self.silent.add(key)
 
     def report_until(self, stop: threading.Event) -> None:

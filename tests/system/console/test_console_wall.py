@@ -58,7 +58,8 @@ def test_three_lines_fit_one_screen_with_their_limits_and_alarms(wall: Tab) -> N
     expect(tile(wall, "oven-14")).to_have_text(re.compile(r"oven-142\d\d\.\d °Chot"))
     expect(tile(wall, "belt-7")).to_contain_text("stopped")
     line, oven = page.get_by_role("figure").nth(0), page.get_by_role("figure").nth(1)
-    expect(line.locator(".legend")).to_have_text(re.compile("^oven-11.*oven-20cold: 160hot: 245$"))
+    expect(line.locator(".legend")).to_have_text(re.compile("^oven-11.*oven-20hot: 245$"))
+    expect(page.locator(".panel").filter(has_text="cold: 160").locator("h2")).to_have_text(["Line 3"])
     expect(oven).to_contain_text("celsiussetpointpower (right axis)")
     assert_fits(wall)
     wall.check_access()
@@ -96,6 +97,7 @@ def test_a_small_screen_turns_pages_until_it_has_shown_every_tile(wall: Tab) -> 
 def test_no_old_value_looks_current_after_a_stall(plant: Bakery, wall: Tab, module: str) -> None:
     wall.allow("Failed to load resource")
     wall.allow("WebSocket connection")
+    plant.wait_for_interval("oven-2")
     processes = with_environment("HEADWORKS_HOME", str(plant.site.home))
     server = next(process for process in processes if module in process.cmdline())
     server.suspend()

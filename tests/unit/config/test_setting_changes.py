@@ -153,13 +153,14 @@ def test_a_replicated_service_shows_its_members_and_settings() -> None:
 
 
 @pytest.mark.parametrize(
-    ("cells", "marked"), [("750,5,1", ["high"]), ("75,0,1", ["low"]), (",5,1", ["high"]), ("70,6,2", [])]
+    ("cells", "marked"),
+    [("750,5,1", ["high"]), ("75,0,1", ["low"]), (",5,1", ["high"]), ("70,6,2", []), ("75,5,3", ["hall"])],
 )
 def test_a_looser_limit_in_a_device_list_is_marked(cells: str, marked: list[str], tmp_path: Path) -> None:
     for name, row in (("old", "75,5,1"), ("new", cells)):
         (tmp_path / f"{name}.csv").write_text(f"name,host,high,low,hall\npump.1,a,{row}\npump.2,b,75,5,1\n")
     stage = "\nstages: {s: {from: 'modbus://*', hosts: 'csv:%s.csv', fields: {c: holding 0 int16}, to: t}}"
-    result = planned(tmp_path, RULE % "when: c > high or c < low" + stage, "old", "new")
+    result = planned(tmp_path, RULE % "when: c > high or c < low, labels: 'hall!=3'" + stage, "old", "new")
     assert [change.key for change in result.settings if change.risk] == [
         f"stages.s.hosts.pump.1.{key}" for key in marked
     ]

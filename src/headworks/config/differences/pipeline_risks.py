@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from headworks.config.differences.limits import Limits
 from headworks.model.alert_rules import RuleSpec
 from headworks.model.changes import SettingChange
+from headworks.model.selection import fits_labels
 from headworks.model.specs import UnitSpec
 from headworks.model.stage_graph import capture_before, filtered_replicas, reachable, reaches_replica
 from headworks.names import short
@@ -61,11 +62,17 @@ def with_limit_risks(changes: Iterable[SettingChange], units: Mapping[str, UnitS
             return change
         for rule, limits in rules_after(change.subject):
             watches_device = fnmatchcase(cell["device"], rule.key or "*")
-            if watches_device and not limits.stays_true(cell["column"], change.old, change.new):
+            is_looser = not limits.stays_true(cell["column"], change.old, change.new)
+            if watches_device and (is_looser or _is_deselected(rule, cell["column"], change)):
                 return replace(change, risk="protection", warning=f"rule {rule.name} may miss alarms of this device")
         return change
 
     return [marked(change) for change in changes]
+
+
+def _is_deselected(rule: RuleSpec, label: str, change: SettingChange) -> bool:
+    before, after = ({label: value} if value else {} for value in (change.old, change.new))
+    return any(fits_labels([text], before) and not fits_labels([text], after) for text in rule.labels)
 
 
 class PossibleRenames:

@@ -134,6 +134,7 @@ _RULES = (
     _Rule(rf"{_TOPIC}schema", _is_unset, "protection", "records are no longer validated"),
     _Rule(r"alerts\.(routes[^.]*\.)?to", _loses_items, "protection", "a destination no longer receives alerts"),
     _Rule(r"alerts\.routes[^.]*\.(severity|rules)", _narrows_filter, "protection", "the route sends fewer alerts"),
+    _Rule(r"alerts\.routes[^.]*\.labels", _gains_items, "protection", "the route sends fewer alerts"),
     _Rule(r"alerts\.(heartbeat|remind)", _is_unset, "protection", "is turned off"),
     _Rule(r"alerts\.(failed_)?after", lambda old, new: new > old, "protection", "alerts are raised later"),
     _Rule(rf"{_ALERT_RULE}(topic|by)", _is_changed, "protection", _MISSES_ALARMS),

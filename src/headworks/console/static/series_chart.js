@@ -16,6 +16,8 @@ const HEIGHT_PX = 280;
 const POLL_MS = 1000;
 const REST_FACTOR = 4; // two slow polls in a row are followed by a longer pause; one may be a stall
 const RETRY_MS = 5000;
+const STALL_MS = 4000; // after a longer poll, live data is polled faster for as long, because its sources are catching up too
+const CATCH_UP_MS = 400;
 const POLL_MS_MAX = 300_000;
 const SPAN_S_MIN = 0.01;
 const DAY_S = 86400;
@@ -37,7 +39,7 @@ function timeLabels(ticks, step_s) {
 
 /** Calls `load` and then `show(fault)` repeatedly while the page is visible and live. Returns a function that polls at once. */
 export function poll(view, load, show, every_ms = POLL_MS) {
-  let timer = 0, busy = false, requested = false, previous_ms = 0;
+  let timer = 0, busy = false, requested = false, previous_ms = 0, stalled = -Infinity;
   async function run() {
     if (busy || view.over) return;
     clearTimeout(timer);
@@ -48,7 +50,10 @@ export function poll(view, load, show, every_ms = POLL_MS) {
       const fault = await load().then(() => null, (error) => { if (error instanceof Fault) return error; throw error; });
       busy = false;
       const took_ms = began < known.reconnected ? 0 : performance.now() - began;
-      pause_ms = Math.max(fault ? pause_ms : every_ms, REST_FACTOR * Math.min(took_ms, previous_ms));
+      if (performance.now() - began > STALL_MS) stalled = performance.now();
+      const isCatchingUp = every_ms < STALL_MS && performance.now() - stalled < STALL_MS;
+      if (!fault) pause_ms = isCatchingUp ? CATCH_UP_MS : every_ms;
+      pause_ms = Math.max(pause_ms, REST_FACTOR * Math.min(took_ms, previous_ms));
       previous_ms = took_ms;
       if (!view.over) show(fault);
     }

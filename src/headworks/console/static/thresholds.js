@@ -7,11 +7,18 @@ const STATE_MS = 5000;
 let rules = [], request = null, loadedAt = -Infinity;
 on("events", (events) => { if (events.some(({ kind }) => kind === "ConfigApplied")) loadedAt = -Infinity; });
 
+/** Adds the keys that a rule's labels select. */
+async function withDevices(rule) {
+  if (!rule.labels?.length) return rule;
+  const { keys } = await get(`v1/devices/labels?${new URLSearchParams([["topic", rule.topic], ...rule.labels.map((label) => ["label", label])])}`);
+  return { ...rule, devices: new Set(Object.keys(keys)) };
+}
+
 /** A chart is useful without thresholds, so a failure only causes another attempt. */
 export function loadRules() {
   if (performance.now() - loadedAt > CACHE_MS) {
     loadedAt = performance.now();
-    request = get("v1/thresholds").then((response) => { rules = response.rules; }, () => { loadedAt = -Infinity; });
+    request = get("v1/thresholds").then((response) => Promise.all(response.rules.map(withDevices))).then((loaded) => { rules = loaded; }, () => { loadedAt = -Infinity; });
   }
   return request;
 }
@@ -33,7 +40,8 @@ export function matchesGlob(text, pattern) {
   }
 }
 
-const watches = (rule, topic, keys) => rule.topic === topic && (!rule.key || keys.some((key) => matchesGlob(key, rule.key)));
+const selects = (rule, key) => matchesGlob(key, rule.key || "*") && (rule.devices?.has(key) ?? true);
+const watches = (rule, topic, keys) => rule.topic === topic && (!(rule.key || rule.devices) || keys.some((key) => selects(rule, key)));
 
 /** The rules that are stopped or blocked. The page does not wait for them. */
 export const inactiveRules = (view) => (view.background("v1/thresholds", STATE_MS).rules ?? []).filter((rule) => !rule.evaluating);
