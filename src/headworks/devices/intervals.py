@@ -13,7 +13,7 @@ JITTER_S = 1.2  # records are committed about once a second
 FULL_GAP_S = 3.0  # a shorter gap counts in proportion, so that a burst is not taken for a period
 PERIODIC_SCORE, SCORE_MAX, PENALTY = 3.0, 8.0, 2.0
 SMOOTHING = 0.25
-OVERDUE_INTERVALS = 2.5  # tolerates one lost message
+OVERDUE_INTERVALS = 2.25  # tolerates one lost message
 TRANSIT_S = 3.0  # from the device to the system process
 
 
