@@ -210,16 +210,13 @@ class Changes:
     async def _poll_alerts(self) -> None:
         """Keep the badge current while no tab requests the list itself."""
         rest_s = ALERTS_REST_S
-        previous_s = 0.0
         while True:
             await asyncio.sleep(rest_s)
             started_at = time.monotonic()
             with suppress(Error):  # `_follow` reports the error
                 await self.alerts.load(POLL_S)
-            took_s = time.monotonic() - started_at
-            cost_s = min(took_s, previous_s)  # a single slow load may be a stall, after which the list is needed at once
-            previous_s = took_s
-            rest_s = max(ALERTS_REST_S, cost_s / ALERTS_TIME_FRACTION)
+            rest_s = max(ALERTS_REST_S, (time.monotonic() - started_at) / ALERTS_TIME_FRACTION)
+            rest_s = min(rest_s, 2 * POLL_S)  # a slow load may have been a stall
 
     def _publish_alerts(self) -> None:
         reported, self._blocked = self._blocked, {}

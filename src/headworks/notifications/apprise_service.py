@@ -22,7 +22,7 @@ from headworks.notifications.message import Alert
 
 INVALID_URL, NOTHING_SENT = 3, 4  # the child's exit statuses
 SMS_CHARS_MAX = 160
-VERBATIM_SCHEMES = ("json", "xml", "form", "mqtt", "mailto", "syslog", "rsyslog")  # prefixes; these are not chats
+VERBATIM_PLUGINS = {f"Notify{name}" for name in ("JSON", "XML", "Form", "MQTT", "Email", "Syslog", "RSyslog")}
 LOCAL_SCHEMES = ("dbus", "kde", "qt", "glib", "gio", "gnome", "macosx", "windows", "syslog", "blink1")
 NETWORK_EVENTS = {"socket.connect", "socket.sendto", "socket.sendmsg", "subprocess.Popen"}
 
@@ -60,7 +60,7 @@ def _notify_type(alert: Alert) -> str:
 def _may_be_chat(service: Any) -> bool:
     """A zero-width space would halve the capacity of an SMS, and change the text that a program receives."""
     is_sms = 0 < service.body_maxlen <= SMS_CHARS_MAX
-    return not is_sms and not service.url().startswith(VERBATIM_SCHEMES)
+    return not is_sms and type(service).__name__ not in VERBATIM_PLUGINS
 
 
 def _main() -> int:

@@ -68,10 +68,10 @@ def test_apprise_sends_to_the_url_in_a_file(tmp_path):
     url = f"apprise:${{file:{path}}}"
     with http_server() as receiver:
         path.write_text(receiver.url.replace("http", "json") + "/token\n")
-        sender.send(tmp_path, url, message(tmp_path), set())
+        sender.send(tmp_path, url, message(tmp_path, "pump.one is hot"), set())
         (post,) = receiver.posts
         assert (post.path, post.body["type"]) == ("/token", "failure")
-        assert post.body["message"].splitlines() == ["pump 1 is hot", LINK]
+        assert post.body["message"].splitlines() == ["pump.one is hot", LINK]
         receiver.filtered = [b"pump"]
         with pytest.raises(Undelivered, match="could not deliver"):
             sender.send(tmp_path, url, message(tmp_path), set())
