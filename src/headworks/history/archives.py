@@ -10,12 +10,13 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
 from headworks.connectors.archive_groups import archive_of
-from headworks.connectors.table import ARCHIVE_KINDS, LOCAL_ARCHIVE_KINDS, TARGETS, connectors_of, parse_address
+from headworks.connectors.table import LOCAL_ARCHIVE_KINDS, TARGETS, parse_address
+from headworks.connectors.topic_archives import archive_targets, topic_archives
 from headworks.errors import NotFound, Refused
 from headworks.extras import install_command, is_installed
 from headworks.foundation.durations import duration
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import Address, StageSpec, group_of, stage_in, without_topic_options
+from headworks.model.stages import group_of, stage_in
 from headworks.names import short, split_app
 from headworks.streams.client.interface import KafkaClient
 
@@ -27,16 +28,17 @@ if TYPE_CHECKING:  # these need an extra
 
 def archive_stages(platform: PlatformSpec, kind: str = "") -> dict[str, UnitSpec]:
     """The stages with a target of this kind, or of any in `ARCHIVE_KINDS`, by short name."""
-    return {short(key): unit for key, unit in platform.units.items() if unit.stage and _targets(unit.stage, kind)}
+    return {
+        short(key): unit for key, unit in platform.units.items() if unit.stage and archive_targets(unit.stage, kind)
+    }
 
 
 def archive_of_topic(home: Path, platform: PlatformSpec, topic: str) -> ParquetArchive | None:
     """The archive to which a stage copies the topic unchanged. A directory is preferred to a bucket."""
-    for kind in sorted(ARCHIVE_KINDS, key=lambda kind: kind not in LOCAL_ARCHIVE_KINDS):
-        for _, unit in sorted(archive_stages(platform, kind).items()):
-            if unit.stage and without_topic_options(unit.stage.source) == topic and not unit.stage.changes_records:
-                return ParquetArchive(home, platform, unit, kind)
-    return None
+    if (chosen := topic_archives(platform.units.values()).get(topic)) is None:
+        return None
+    unit, target = chosen
+    return ParquetArchive(home, platform, unit, target.kind)
 
 
 def required_archive(home: Path, platform: PlatformSpec, topic: str) -> ParquetArchive:
@@ -55,10 +57,11 @@ class ParquetArchive:
 
         launch = expand(Installation(str(home), secret=b""), platform, unit, f"{unit.full_name}#0")
         stage, name = stage_in(launch.env), short(unit.full_name)
-        targets = _targets(stage, kind)
+        targets = archive_targets(stage, kind)
         if not targets or TARGETS[targets[0].kind].problem(targets[0]):
             raise Refused(f"cannot read {name}: its target address is invalid", hint=f"hw why {name}")
         self.name, self._target, self._directory = name, targets[0], launch.directory
+        self.edition = stage.edition
         self.is_local = self._target.kind in LOCAL_ARCHIVE_KINDS
         _check_extra(self._target)
         from headworks.history.files.origin import stage_origin
@@ -150,7 +153,3 @@ def _check_extra(target: Address) -> None:
     extra = TARGETS[target.kind].scheme.extra
     if extra and not is_installed(extra):
         raise Refused(f"cannot read {target.shown}: the extra `{extra}` is not installed", hint=install_command(extra))
-
-
-def _targets(stage: StageSpec, kind: str) -> list[Address]:
-    return [address for _, address, _ in connectors_of(stage) if address.kind in ((kind,) if kind else ARCHIVE_KINDS)]

@@ -264,3 +264,21 @@ def test_bare_numbers_are_numbers_except_in_an_existing_string_column(tmp_path: 
     assert column(tmp_path / "new", "value") == [9.5, 1200.0, None]
     files(tmp_path / "old", [b"on", b"9.50", b"01067"], at_once=1)
     assert column(tmp_path / "old", "value") == ["on", "9.50", "01067"]
+
+
+@pytest.mark.parametrize("at_once", [1, 1000])
+@pytest.mark.parametrize(
+    ("values", "usual", "odd"),
+    [
+        ([9.5, "OVER", 100, "7.5", "n/a", 1], [9.5, None, 100, 7.5, None, 1], [None, "OVER", None, None, None, None]),
+        ([1, {"error": 3}, True, 2], [1, None, None, 2], [None, '{"error":3}', "true", None]),
+        ([True, "FAULT", False], [True, None, False], [None, "FAULT", None]),
+    ],
+)
+def test_odd_values_get_their_own_column_in_version_2(tmp_path, at_once, values, usual, odd):
+    target = ParquetTarget(str(tmp_path), "s", 0.0)
+    target.edition = 2
+    states = ["on", 5, "off", "on", "on", "on"][: len(values)]
+    deliver(ListedSource([{"v": v, "v_text": state} for v, state in zip(values, states, strict=True)], at_once), target)
+    assert [column(tmp_path, name) for name in ("v", "v_text_text")] == [usual, odd]
+    assert column(tmp_path, "v_text") == list(map(str, states)) and "are in `v_text_text`" in target.warning

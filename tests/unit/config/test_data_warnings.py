@@ -75,3 +75,23 @@ def test_a_deployed_replica_behind_a_filter_is_marked_once(tmp_path, clause, ris
     (replica,) = units.keys() - {"main/capture"}
     changes = [SettingChange(f"stages.replica.{key}", None, "new", replica) for key in ("user", "from", "to")]
     assert [change.risk for change in with_filter_risks(changes, units)] == [None, risk, None]
+
+
+@pytest.mark.parametrize(
+    ("stages", "detaches"),
+    [
+        ("keep: {from: t, to: 'parquet:./files?merge=daily'}", False),
+        ("new: {from: t, to: 'parquet:files/', formerly: keep}", False),
+        ("keep: {from: t, to: 'parquet:files/'}, later: {from: t, to: 'parquet:more/'}", False),
+        ("keep: {from: t, to: 'parquet:files/'}, earlier: {from: t, to: 'parquet:more/'}", True),
+        ("keep: {from: t, to: 'parquet:other/'}", True),
+        ("keep: {from: t, to: 'parquet:files/', sql: select * from records where v > 0}", True),
+        ("clean: {from: t, to: u}, keep: {from: u, to: 'parquet:files/'}", True),
+        ("new: {from: t, to: 'parquet:files/'}", True),
+        ("", True),
+    ],
+)
+def test_a_change_that_detaches_a_topic_from_its_history_is_marked(tmp_path, stages, detaches):
+    text = "platform: p\ntopics: {t: {}, u: {}}\nstages: {%s}"
+    warnings = plan_warnings(tmp_path, text % "keep: {from: t, to: 'parquet:files/'}", text % stages)
+    assert warnings.count("the history of t loses") == detaches

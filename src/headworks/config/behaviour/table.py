@@ -299,6 +299,13 @@ CHANGES = {  # by the release that made them
             before="`/` truncates the quotient of two integers, so `7 / 2` is 3.",
         ),
         BehaviourChange(
+            "odd values",
+            "in archives and queries, a value such as `OVER` in a numeric field goes to the column `FIELD_text`.",
+            units(lambda unit: has_end(unit, "to", lambda target: target.archive)),
+            edition=2,
+            before="in archives and queries, a value such as `OVER` turns a numeric column into a string.",
+        ),
+        BehaviourChange(
             "time zone",
             "queries, `--from` and exports use the `zone` of platform.yaml.",
             platform_if(lambda platform: platform.zone != "UTC"),

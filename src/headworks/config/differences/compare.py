@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from headworks.config.behaviour.editions import changed_versions
+from headworks.config.differences.history_risks import with_history_risks
 from headworks.config.differences.masking import masked
 from headworks.config.differences.pipeline_risks import PossibleRenames, with_limit_risks, with_replica_risk
 from headworks.config.differences.risks import risk_of, risk_of_removal
@@ -81,7 +82,7 @@ def changed_settings(
             changes.append(renames.with_risk(removal, unit))
     changes += _resources("topics", _topics(old), _topics(new), redactor)
     changes += _resources("volumes", _volumes(old), _volumes(new), redactor)
-    return with_limit_risks(changes, new.units)
+    return with_history_risks(with_limit_risks(changes, new.units), old.units, new.units)
 
 
 def changed_definition(old: Definition | None, new: Definition, redactor: Redactor) -> list[SettingChange]:

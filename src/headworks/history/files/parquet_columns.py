@@ -4,7 +4,7 @@ A new column has the declared type of its field, or the narrowest inferred type 
 its values fit. Otherwise it is widened to a type that also holds every value in earlier files, in the last resort to a
 string. Readers that merge the schemas of all files therefore never round a value.
 
-Read next: `model/field_types.py`.
+Read next: `model/field_types.py`, and `odd_values.py` for `version: 2`.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 
 from headworks.errors import Refused
+from headworks.history.files.odd_values import SUFFIX, split_odd_values
 from headworks.model.device_values import is_placeholder
 from headworks.model.field_types import (
     BOOLEAN,
@@ -70,7 +71,9 @@ class ColumnState(NamedTuple):
 class Columns:
     """The columns of a directory besides `key` and `time`. `schema`: that of its newest file."""
 
-    def __init__(self, schema: pa.Schema) -> None:
+    def __init__(self, schema: pa.Schema, edition: int = 1) -> None:
+        self._separates_odd_values = edition >= 2
+        self.separated: dict[str, str] = {}  # the fields that have had an odd value, and the column that holds it
         self._columns = {
             field.name: ColumnState(field_type_of(field.type), FITS_DOUBLE in (field.metadata or {}))
             for field in schema
@@ -93,23 +96,37 @@ class Columns:
         """Convert records, adding and widening columns as needed."""
         rows, declared = self._rows(records)
         keys = key_column(record.key for record in records)
-        arrays = [keys, pa.array([record.timestamp_ms for record in records], TIME)]
+        arrays = {"key": keys, "time": pa.array([record.timestamp_ms for record in records], TIME)}
+        odd = dict[str, list[Any]]()
         for name in dict.fromkeys([*self._columns, *declared]):
             values, before = [row.get(name) for row in rows], self._columns.get(name)
             if declared.get(name) is None and (before is None or before.type != TEXT) and str in map(type, values):
                 values = self._without_placeholders(name, values)
-            for candidate in _candidates(values, before, declared.get(name)):
-                if _rounds_decimals(values, declared.get(name), candidate):
-                    continue
-                with suppress(Refused, pa.ArrowInvalid, pa.ArrowTypeError, TypeError, OverflowError):
-                    is_double = candidate == declared.get(name) == FLOAT64
-                    arrays.append(_doubles(values) if is_double else _array(values, candidate))
-                    is_small = (before is None or before.fits_double) and _fits_double(values, candidate)
-                    self._columns[name] = ColumnState(candidate, is_small)
-                    if candidate == TEXT and not declared.get(name) and _NUMBERS.intersection(map(type, values)):
-                        self.mixed.add(name)
-                    break
-        return pa.Table.from_arrays(arrays, schema=self.schema)
+            if (column := _column(values, before, declared.get(name))) is None:
+                continue
+            became_text = column[1].type == TEXT and (before is None or before.type != TEXT)
+            if became_text and self._separates_odd_values:
+                values, odd[name] = split_odd_values(values, declared.get(name) or (before.type if before else None))
+                column = _column(values, before, declared.get(name)) or column
+            arrays[name], self._columns[name] = column
+            if column[1].type == TEXT and not declared.get(name) and _NUMBERS.intersection(map(type, values)):
+                self.mixed.add(name)
+        for name, values in odd.items():
+            if any(value is not None for value in values):
+                arrays[self._text_column(name, arrays)] = _array(values, TEXT)
+        schema = self.schema
+        return pa.Table.from_arrays([arrays[name] for name in schema.names], schema=schema)
+
+    def _text_column(self, name: str, arrays: dict[str, pa.Array]) -> str:
+        """The column for the odd values of a field. It avoids another field of that name."""
+        companion = name
+        while True:
+            companion = self._spellings.setdefault(f"{companion}{SUFFIX}".casefold(), f"{companion}{SUFFIX}")
+            used = arrays.get(companion)
+            if used is None or (used.type == pa.string() and used.null_count == len(used)):
+                self._columns[companion] = ColumnState(TEXT)
+                self.separated[name] = companion
+                return companion
 
     def _without_placeholders(self, name: str, values: list[Any]) -> list[Any]:
         """A placeholder is null, unless other values make the column a string."""
@@ -165,6 +182,21 @@ class Columns:
                 taken.add(name.casefold())
             names.append(name)
         return names
+
+
+def _column(
+    values: list[Any], before: ColumnState | None, declared: FieldType | None
+) -> tuple[pa.Array, ColumnState] | None:
+    """The values in the best type that holds all of them; None for a new, undeclared column of nulls."""
+    for candidate in _candidates(values, before, declared):
+        if _rounds_decimals(values, declared, candidate):
+            continue
+        with suppress(Refused, pa.ArrowInvalid, pa.ArrowTypeError, TypeError, OverflowError):
+            is_double = candidate == declared == FLOAT64
+            array = _doubles(values) if is_double else _array(values, candidate)
+            is_small = (before is None or before.fits_double) and _fits_double(values, candidate)
+            return array, ColumnState(candidate, is_small)
+    return None
 
 
 def key_column(keys: Iterable[bytes | None]) -> pa.Array:

@@ -51,6 +51,7 @@ class _Inferred(msgspec.Struct):
     spellings: dict[str, str] = {}
     numeric: list[str] = []
     placeholders: dict[str, str] = {}
+    edition: int = 1
 
 
 class _Converted(msgspec.Struct):
@@ -66,19 +67,20 @@ class _ObservedColumns(Columns):
     """Also counts the records that have no fields, and notes the columns that had a number."""
 
     def __init__(self, inferred: _Inferred) -> None:
-        super().__init__(pa.schema([]))
+        super().__init__(pa.schema([]), inferred.edition)
+        self._edition = inferred.edition
         self._columns, self._spellings = dict(inferred.columns), dict(inferred.spellings)
         self.numeric, self.unparsed, self.placeholders = set(inferred.numeric), 0, dict(inferred.placeholders)
         self._latest: list[dict[str, Any]] = []
 
     @classmethod
-    def of(cls, schema: pa.Schema) -> _ObservedColumns:
+    def of(cls, schema: pa.Schema, edition: int) -> _ObservedColumns:
         columns = Columns(schema)
-        return cls(_Inferred(columns._columns, columns._spellings))
+        return cls(_Inferred(columns._columns, columns._spellings, edition=edition))
 
     @property
     def inferred(self) -> _Inferred:
-        return _Inferred(self._columns, self._spellings, sorted(self.numeric), self.placeholders)
+        return _Inferred(self._columns, self._spellings, sorted(self.numeric), self.placeholders, self._edition)
 
     def _rows(self, records: Sequence[Record]) -> tuple[list[dict[str, Any]], dict[str, FieldType | None]]:
         self._latest, declared = self._plain_rows(records) or super()._rows(records)
@@ -136,9 +138,9 @@ class TopicConversion:
     def _schema(self) -> TopicSchema | None:
         return self._reader.spec.schema if self._reader.spec else None
 
-    def continue_from(self, schema: pa.Schema) -> None:
+    def continue_from(self, schema: pa.Schema, edition: int) -> None:
         """Start with the columns of the topic's archive, so that the records get the types that it will give them."""
-        self._inferred = _ObservedColumns.of(schema).inferred
+        self._inferred = _ObservedColumns.of(schema, edition).inferred
 
     def add_chunk(self, chunk: Chunk, period: range, keys: Sequence[str] = ()) -> None:
         """Add the records of a chunk that are in the period. Those without one of `keys` may be omitted."""

@@ -52,6 +52,7 @@ def run(
     A narrowed scan can lack a column, or infer another type for it. If the statement fails, it gets a full scan.
     With a `guard`, which must accept the name of each table, the statement can open no other files.
     """
+    catalog.edition = zone.edition
     requested, warnings = catalog.scan, list(catalog.warnings)
     try:
         with _result(sql, catalog, memory, zone, may_narrow=guard is None, guard=guard) as result:

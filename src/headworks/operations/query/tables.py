@@ -43,6 +43,8 @@ class TableCatalog:
         self.used: set[str] | None = None  # the names in the query, in lower case; None if it may use any column
         self.keys: tuple[str, ...] = ()  # the only ones that the query needs, if they are known
         self.has_skipped_keys = False  # in a topic, so columns may be missing
+        self.edition = 1  # the `version` of platform.yaml
+        self._archive_editions = dict[str, int]()  # that of each topic's archive stage
         self._locks = ExitStack()
 
     def close(self) -> None:
@@ -58,7 +60,8 @@ class TableCatalog:
     def warn_mixed(self, table: str, column: str) -> None:
         """Strings compare differently from numbers, so `max` and `order by` could mislead."""
         self.mixed.add(column.lower())
-        self.warn_of(table, column, "has mixed types and is read as a string; convert it with try_cast")
+        remedy = "convert it with try_cast, or in an archive with `hw topic correct --retype`"
+        self.warn_of(table, column, f"has mixed types and is read as a string; {remedy}")
 
     def warn_of(self, table: str, column: str, predicate: str) -> None:
         """Warn about a column if the query uses it."""
@@ -90,6 +93,7 @@ class TableCatalog:
     def _history(self, name: str, directory: Path) -> Files:
         client = self._client()
         archive = required_archive(client.home, applied_spec(client), name)
+        self._archive_editions[name] = archive.edition
         with connected(client) as (cluster, topics_info):
             snapshot = self._locks.enter_context(archive.history(self.scan.period, cluster, name))
             recent = self._topic(cluster, name, TopicReader(client, name, topics_info), directory, archive=snapshot)
@@ -118,7 +122,9 @@ class TableCatalog:
         with closing(QueryCache(self._client().home)) as cache:
             topic = TopicConversion(name, reader, directory, cache)
             if archive:
-                topic.continue_from(archive.head.schema)
+                topic.continue_from(archive.head.schema, self._archive_editions[name])
+            else:
+                topic.continue_from(pa.schema([]), self.edition)
             chunks = (
                 (chunk, times)
                 for ranges, times, is_missing in parts

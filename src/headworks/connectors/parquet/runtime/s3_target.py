@@ -157,6 +157,7 @@ def create_target(route: Route) -> S3Target:
     target.maintenance = Maintenance(route, BucketStorage(Bucket(route.target), TAG.sub("", name)), every_s)
     target.source_client = partial(route.client, route.source)
     target.origin = stage_origin(route.spec)
+    target.edition = route.spec.edition
     return target
 
 

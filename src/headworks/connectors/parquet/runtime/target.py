@@ -79,6 +79,7 @@ class ParquetTarget:
         self.source_client: Callable[[], KafkaClient] | None = None
         self.maintenance: Maintenance | None = None
         self.origin = ""
+        self.edition = 1
         self._handshake: Handshake | None = Handshake(DirectoryStorage(self._directory, TAG.sub("", name)))
 
     @property
@@ -213,7 +214,7 @@ class ParquetTarget:
             self._commit()
 
     def _commit(self) -> None:
-        columns, metadata = Columns(self._schema), self._metadata(self._number + 1)
+        columns, metadata = Columns(self._schema, self.edition), self._metadata(self._number + 1)
         path = self._path(self._number + 1)
         self._write_files(columns, metadata)
         schema = columns.schema.with_metadata(metadata)
@@ -224,6 +225,8 @@ class ParquetTarget:
                 self._widenings[field.name] = warning
         for name, value in columns.placeholders.items():
             self._notices.add(name, f"column `{name}` of {self._shown}: the placeholder {value!r} is stored as null")
+        for name, companion in columns.separated.items():
+            self._notices.add(name, f"column `{name}` of {self._shown}: values of another type are in `{companion}`")
         for name in columns.mixed - self._widenings.keys():
             self._notices.add(name, f"the string column `{name}` of {self._shown} receives numbers")
         self._store(schema)
@@ -271,6 +274,7 @@ def create_target(route: Route) -> ParquetTarget:
     target.maintenance = Maintenance(route, DirectoryStorage(Path(route.target.place), TAG.sub("", name)), every_s)
     target.source_client = partial(route.client, route.source)
     target.origin = stage_origin(route.spec)
+    target.edition = route.spec.edition
     return target
 
 

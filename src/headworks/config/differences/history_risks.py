@@ -1,0 +1,45 @@
+"""Marks the changes after which a topic's history no longer has the files that were archived so far."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from pathlib import PurePath
+
+from msgspec.structs import replace
+
+from headworks.connectors.table import LOCAL_ARCHIVE_KINDS
+from headworks.connectors.topic_archives import topic_archives
+from headworks.model.changes import SettingChange
+from headworks.model.specs import UnitSpec
+from headworks.model.stages import Address, is_topic
+from headworks.names import short
+
+_DECISIVE_KEYS = {"from", "to", "sql", "fields", "format", "command", "plugin", "directory", "formerly", "node"}
+
+
+def with_history_risks(
+    changes: Iterable[SettingChange], old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]
+) -> list[SettingChange]:
+    """Mark one change for each such topic: of its archive stage, or else of the stage that takes precedence."""
+    marked, successors = list(changes), topic_archives(new.values())
+    for topic, (unit, target) in topic_archives(old.values()).items():
+        successor = successors.get(topic)
+        if not is_topic(topic) or (successor and _files_of(*successor) == _files_of(unit, target)):
+            continue
+        subjects = [unit.full_name, *([successor[0].full_name] if successor else [])]
+        causes = [index for subject in subjects for index, change in enumerate(marked) if change.subject == subject]
+        causes.sort(key=lambda index: _DECISIVE_KEYS.isdisjoint(marked[index].key.split(".")))
+        warning = f"the history of {topic} loses the rows that {short(unit.full_name)} has archived; its files stay"
+        for index in causes[:1]:
+            change = marked[index]
+            marked[index] = replace(change, risk="data", warning="; ".join(filter(None, [change.warning, warning])))
+    return marked
+
+
+def _files_of(unit: UnitSpec, target: Address) -> tuple[object, ...]:
+    assert unit.stage is not None
+    prefix = unit.stage.position_name(unit.app, unit.name)
+    if target.kind not in LOCAL_ARCHIVE_KINDS:
+        return prefix, target.shown.rstrip("/"), target.options.get("endpoint")
+    base = "" if target.place.startswith("${") else unit.directory
+    return prefix, PurePath(base, target.place), unit.node
