@@ -49,7 +49,7 @@ RECORDED_HERE = frozenset({
     "self-update", "service clone", "service exec", "service import", "service recover", "service replace",
     "service rm", "service upgrade", "stage recompute", "stage replay", "store host", "store recover", "topic empty",
     "topic forget", "topic import", "topic migrate", "topic produce", "topic redrive", "topic repair", "topic replicas",
-    "topic reset", "topic rm", "volume apply", "volume rm", "topic correct",
+    "topic reset", "topic rm", "volume apply", "volume rm", "topic correct", "topic load",
 })  # fmt: skip
 _PREVIEWS = ("only_plan", "only_print", "only_wait", "dry_run", "list")
 # Besides flags and numbers, only these parameters are recorded. Others may hold data or secrets.

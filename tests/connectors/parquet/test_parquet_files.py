@@ -271,7 +271,7 @@ def test_bare_numbers_are_numbers_except_in_an_existing_string_column(tmp_path: 
     ("values", "usual", "odd"),
     [
         ([9.5, "OVER", 100, "7.5", "n/a", 1], [9.5, None, 100, 7.5, None, 1], [None, "OVER", None, None, None, None]),
-        ([1, {"error": 3}, True, 2], [1, None, None, 2], [None, '{"error":3}', "true", None]),
+        ([1, {"error": 3}, [0], 2], [1, None, None, 2], [None, '{"error":3}', "[0]", None]),
         ([True, "FAULT", False], [True, None, False], [None, "FAULT", None]),
     ],
 )

@@ -15,7 +15,8 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import home_option, output_options
-from headworks.cli.topics.history_commands import correct, history
+from headworks.cli.topics.csv_options import csv_options
+from headworks.cli.topics.history_commands import correct, history, load
 from headworks.client import Answer
 from headworks.client.grant import as_platform
 from headworks.client.responses import AcknowledgedIncidents, Stages, Topics
@@ -150,17 +151,7 @@ def tail(cli: CliContext, /, name: str, **options: Any) -> None:
 @click.option("--header", "headers", multiple=True, metavar="NAME=VALUE", help="Record header. Repeatable.")
 @click.option("--partition", type=click.IntRange(min=0), help="Target partition (default: chosen by key).")
 @click.option("--csv", "csv_file", type=click.File("rb"), metavar="FILE", help="Import a CSV file, or `-` for stdin.")
-@click.option("--key-column", metavar="COLUMN", help="CSV: use this column as the record key.")
-@click.option("--encoding", metavar="NAME", help="CSV: character encoding (default: detected).")
-@click.option("--delimiter", metavar="CHAR", help="CSV: field delimiter (default: detected).")
-@click.option("--decimal", type=click.Choice([".", ","]), help="CSV: decimal separator (default: detected).")
-@click.option("--header-line", type=click.IntRange(min=1), metavar="N", help="CSV: line with the column names.")
-@click.option("--data-line", type=click.IntRange(min=1), metavar="N", help="CSV: first line of data.")
-@click.option("--last-line", type=click.IntRange(min=1), metavar="N", help="CSV: last line of data.")
-@click.option("--columns", metavar="A,B,C", help="CSV: column names. Add --header-line to replace an existing header.")
-@click.option("--string", "strings", multiple=True, metavar="COLUMN", help="CSV: import as text. Repeatable.")
-@click.option("--field", "fields", multiple=True, metavar="NAME=DEFINITION", help="CSV: as in `fields`. Repeatable.")
-@click.option("--null", "nulls", multiple=True, metavar="TEXT", help="CSV: marks a missing value. Repeatable.")
+@csv_options
 @home_option
 @click.pass_obj
 def produce(cli: CliContext, /, name: str, values: tuple[str, ...], **choice: Any) -> None:
@@ -447,6 +438,7 @@ def migrate(cli: CliContext, service: str, force: bool, abort: bool) -> None:
 
 
 topic.add_command(history)
+topic.add_command(load)
 topic.add_command(correct)
 
 

@@ -47,7 +47,7 @@ RULES = {
     **_rules("service clone, service exec, service export, service import, service recover", "admin"),
     **_rules("service replace, service rm, service upgrade", "admin"),
     **_rules("topic ack, topic empty, topic forget, topic limits, topic migrate", "admin"),
-    **_rules("topic produce, topic repair, topic replicas, topic rm, topic correct", "admin"),
+    **_rules("topic produce, topic repair, topic replicas, topic rm, topic correct, topic load", "admin"),
     **_rules("stage ack, stage recompute, stage replay, stage try, values set, values watch", "admin"),
     **_rules("store get, store host, store ls, store move, store put, store recover, store rm, store watch", "admin"),
     **_rules("node accept, node address, node drain, node invite, node join, node label, node rm", "admin"),

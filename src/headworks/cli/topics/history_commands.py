@@ -1,4 +1,4 @@
-"""`hw topic history` and `hw topic correct`. `history_views.py` formats their results."""
+"""`hw topic history`, `load` and `correct`. `history_views.py` formats their results."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ import shlex
 import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import output_options
+from headworks.cli.topics.csv_options import csv_options
 from headworks.errors import Refused
 from headworks.operations.platform_zone import PlatformZone, zone_of
 
@@ -77,6 +78,55 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
 
     period = period_of(history_zone(cli), choice["start"], choice["end"])
     run_change(cli, name, partial(_edit, choice, period), choice, ThrottledProgress(cli.message))
+
+
+@click.command()
+@click.argument("name")
+@click.argument("files", nargs=-1, required=True, type=click.File("rb"))
+@click.option("-k", "--key", help="The key of all readings.")
+@click.option("--signals", metavar="PATTERN", help="Split the names of signals, as in '{key}.{field}' or '{key}'.")
+@click.option("--signal-column", metavar="COLUMN", help="With one row per signal: the column that has its name.")
+@click.option("--value-column", metavar="COLUMN", help="With --signal-column: the column that has its value.")
+@click.option("--only", multiple=True, metavar="COLUMN=TEXT", help="Only rows such as Quality=Good. Repeatable.")
+@click.option("--from", "start", metavar="TIME", help="Only readings from this time on.")
+@click.option("--until", "end", metavar="TIME", help="Only readings before this time.")
+@click.option(
+    "--repeated-hour",
+    type=click.Choice(["first", "second", "skip"]),
+    help="The meaning of a local time that occurs twice (default: from the order of the rows).",
+)
+@csv_options
+@click.option("--replace", is_flag=True, help="Overwrite stored values that differ, instead of refusing the files.")
+@click.option("--note", default="", help="The source or reason, for `hw topic history`.")
+@click.option("--yes", is_flag=True, help="Change the history instead of previewing the effect.")
+@output_options
+@click.pass_obj
+def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: Any) -> None:
+    """Import past readings from CSV or Parquet files.
+
+    Writes to the topic's archive, and skips the readings that it already has. Nothing is written unless all files are
+    valid. --key-column, --field, --string and --null also apply to Parquet. Times are in the platform's zone.
+
+    \b
+    Examples:
+      hw topic load readings 2025.csv --key-column meter --field time=Date
+      hw topic load readings tags.csv --signal-column Tag --signals '{key}.{field}'
+    """
+    from headworks.cli.query_extra import require_query_extra
+
+    require_query_extra(cli, "load the files")
+    from headworks.connectors.csv_files.layout import CsvOptions
+    from headworks.history.changes.load import Load
+    from headworks.operations.exports.readings import Exports
+    from headworks.operations.exports.shapes import ExportOptions
+    from headworks.operations.topics.history_changes import ThrottledProgress
+
+    zone, progress = history_zone(cli), ThrottledProgress(cli.message)
+    choice["csv"] = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})
+    choice["period"] = period_of(zone, choice["start"], choice["end"])
+    options = ExportOptions(**{option: choice[option] for option in ExportOptions._fields})
+    exports = Exports(files, options, zone.rules, progress)
+    run_change(cli, name, lambda _: Load(exports.read, exports.warnings, replace=choice["replace"]), choice, progress)
 
 
 def _check_usage(choice: Mapping[str, Any]) -> None:

@@ -26,7 +26,7 @@ _NUMBERS = {
 }
 _NORMALIZE = {mark: str.maketrans(mark + "\u2212", ".-", grouping) for mark, grouping in _GROUPING.items()}
 # Leading zeros, phone numbers, long codes, IPv4 addresses, and Excel's notation for text.
-_IDENTIFIER = re.compile(r'0\d+|\+[\d ]{8,}|\d{20,}|\d{1,3}(\.\d{1,3}){3}|="\d+"')
+IDENTIFIER = re.compile(r'0\d+|\+[\d ]{8,}|\d{20,}|\d{1,3}(\.\d{1,3}){3}|="\d+"')
 
 
 class Column:
@@ -49,7 +49,7 @@ class Column:
         self.is_empty = False
         if self.is_string or text.lower() in MISSING:
             return
-        if _IDENTIFIER.fullmatch(text) and not self.is_declared:
+        if IDENTIFIER.fullmatch(text) and not self.is_declared:
             self.is_string = True
         elif marks := {mark for mark in self.marks if _NUMBERS[mark].fullmatch(text)}:
             self.marks = marks
@@ -82,7 +82,7 @@ class Column:
         if (text := cell.strip()) in self._nulls:
             return None
         if self.is_string:
-            return text[2:-1] if text[0] == "=" and _IDENTIFIER.fullmatch(text) else cell
+            return text[2:-1] if text[0] == "=" and IDENTIFIER.fullmatch(text) else cell
         if text.lower() in MISSING:
             return None
         if self.is_declared and not _NUMBERS[max(self.marks)].fullmatch(text):

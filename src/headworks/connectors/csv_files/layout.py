@@ -19,7 +19,7 @@ DELIMITERS = ";\t|,"
 SAMPLE_ROWS = 1000
 LINE_CHARACTERS_MAX = 500_000
 _NUMBER_OR_TIME = re.compile(r"[-+]?[0-9][0-9.,:/TZ +-]*")
-_TOTAL = re.compile(r"((grand )?totals?|sum|summe|gesamt):?", re.IGNORECASE)
+TOTAL = re.compile(r"((grand )?totals?|sum|summe|gesamt):?", re.IGNORECASE)
 _HEADER_HINT = "specify --header-line N, or --columns a,b,c if there is no header; also check --delimiter"
 
 
@@ -73,7 +73,7 @@ class TableLayout(NamedTuple):
                     hint = "repair the line, omit a footer with --last-line, or check --delimiter and --header-line"
                     raise Refused(f"expected {count} fields on line {row.line}, found {len(row.cells)}", hint=hint)
                 yield CsvRow(row.line, row.cells[:count])
-        if row and row.line > self.data_line and not self.last_line and _TOTAL.fullmatch(row.cells[0].strip()):
+        if row and row.line > self.data_line and not self.last_line and TOTAL.fullmatch(row.cells[0].strip()):
             hint = f"omit it with `--last-line {row.line - 1}`, or import it with `--last-line {row.line}`"
             raise Refused(f"line {row.line} looks like a totals row", hint=hint)
 

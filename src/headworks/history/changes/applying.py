@@ -17,12 +17,10 @@ import pyarrow.parquet as pq
 
 from headworks.errors import Corrupt
 from headworks.foundation import files
-from headworks.history.changes.database import CHUNK_BYTES
-from headworks.history.changes.row_spool import RowSpool, check_space
+from headworks.history.changes.row_spool import check_space
 from headworks.history.changes.staging import StagedChange
 from headworks.history.changes.workspace import Workspace
 from headworks.history.files.day_files import by_key_and_time, rewrite_budget, write_day
-from headworks.history.files.external_sort import regrouped
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.storage import StoredFile
 
@@ -45,7 +43,7 @@ class FileUpdate:
         self._undo_files.mkdir()
         written = sum(map(self._add_day, workspace.each("writing", workspace.added.counts)))
         for day in workspace.removed.counts:
-            self._save_set(day, "removed", self._rows(workspace.removed, day, self._columns.of_removed_rows))
+            self._save_set(day, "removed", workspace.spooled(workspace.removed, day, self._columns.of_removed_rows))
         outdated = [file for file in outdated_files(workspace) if file not in self._replaced]
         for count, file in enumerate(outdated, 1):
             workspace.progress(f"rewriting file {count:,} of {len(outdated):,}")
@@ -57,15 +55,12 @@ class FileUpdate:
             raise Corrupt(f"the new files have {written:,} rows instead of {expected:,}", hint="nothing was changed")
         files.sync(self._undo_files)
 
-    def _rows(self, spool: RowSpool, day: int, schema: pa.Schema) -> Iterator[pa.Table]:
-        return regrouped((self._columns.convert(rows, schema) for rows in spool.read(day)), CHUNK_BYTES)
-
     def _add_day(self, day: int) -> int:
         """Returns the number of rows that can be read back."""
         check_space(self._undo_files)
         workspace, schema = self._workspace, self._columns.after
         absorbed = self._absorbed(day)
-        tables = self._rows(workspace.added, day, schema)
+        tables = workspace.spooled(workspace.added, day, schema)
         if absorbed or day not in workspace.sorted_days:
             kept = (rows for file in absorbed for rows in workspace.kept_rows(file, schema))
             tables = by_key_and_time(chain(kept, tables), workspace.scratch)
@@ -75,7 +70,7 @@ class FileUpdate:
             self._replaced.add(file)
         written = sum(pq.read_metadata(path).num_rows for path in paths)
         if written != workspace.added.counts[day] or not self._link_set(day, paths):
-            self._save_set(day, "added", self._rows(workspace.added, day, schema))
+            self._save_set(day, "added", workspace.spooled(workspace.added, day, schema))
         return int(written)
 
     def _absorbed(self, day: int) -> list[StoredFile]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 import pyarrow as pa
 
@@ -12,13 +12,15 @@ from headworks.history.files.journal import Action
 
 
 class Load:
-    """`read` gets the history's schema, and returns tables with `key`, `time` and any fields, in any order of rows."""
+    """`read` gets the history's schema, and returns tables with `key`, `time` and any fields. It adds to `warnings`."""
 
     action: Action = "load"
     changes_types = False
 
-    def __init__(self, read: Callable[[pa.Schema], Iterable[pa.Table]], *, replace: bool = False) -> None:
-        self._read, self._replace = read, replace
+    def __init__(
+        self, read: Callable[[pa.Schema], Iterable[pa.Table]], warnings: Sequence[str] = (), *, replace: bool = False
+    ) -> None:
+        self._read, self._warnings, self._replace = read, warnings, replace
         self.period = SQL_TIME
 
     def compute(self, workspace: Workspace) -> None:
@@ -26,4 +28,5 @@ class Load:
         reconciler = Reconciler(workspace, replace=self._replace)
         reconciler.receive(self._read(workspace.columns.before))
         reconciler.finish()
+        workspace.warnings += self._warnings
         self.period = reconciler.period

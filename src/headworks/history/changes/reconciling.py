@@ -7,17 +7,16 @@ records may share a key and time, so a value counts as present if any of them ha
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from datetime import UTC, datetime
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from headworks.errors import Refused
-from headworks.history.changes.database import CHUNK_BYTES, identifier
+from headworks.history.changes.database import identifier
 from headworks.history.changes.workspace import ROW, Workspace
 from headworks.history.files.day_files import by_key_and_time
-from headworks.history.files.external_sort import regrouped
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.row_groups import ANY_KEY
 from headworks.model.device_values import example
@@ -70,15 +69,10 @@ class Reconciler:
             if day in stored_days or not self._add_if_unique(day):
                 self._reconcile(day)
 
-    def _received(self, day: int, schema: pa.Schema) -> Iterator[pa.Table]:
-        return regrouped(
-            (self._workspace.columns.convert(rows, schema) for rows in self._incoming.read(day)), CHUNK_BYTES
-        )
-
     def _add_if_unique(self, day: int) -> bool:
         """The fast path for a new day, which needs no database."""
         workspace, last = self._workspace, list[pa.Table]()
-        for rows in by_key_and_time(self._received(day, workspace.columns.after), workspace.scratch):
+        for rows in by_key_and_time(workspace.spooled(self._incoming, day, workspace.columns.after), workspace.scratch):
             continued = pa.concat_tables([*last, rows])
             keys, times = continued["key"].fill_null(""), continued["time"]
             if pc.any(pc.and_(pc.equal(times[1:], times[:-1]), pc.equal(keys[1:], keys[:-1]))).as_py():
@@ -94,7 +88,7 @@ class Reconciler:
         schema = pa.schema(field for field in workspace.columns.after if field.name.casefold() in self._names)
         fields = [name for name in schema.names[2:] if name != "headers"]
         ranked = schema.append(pa.field(RANK_COLUMN, pa.int64()))
-        database.fill("received", ranked, self._received(day, ranked))
+        database.fill("received", ranked, workspace.spooled(self._incoming, day, ranked))
         self._unite_received(schema.names[2:], fields)
         workspace.read_day(day, workspace.columns.after, self.period, self._key_prefixes())
         matches = "".join(

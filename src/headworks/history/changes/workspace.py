@@ -12,9 +12,10 @@ import pyarrow.compute as pc
 
 from headworks.errors import Corrupt
 from headworks.history.changes.columns import ArchiveColumns
-from headworks.history.changes.database import RowDatabase, identifier
+from headworks.history.changes.database import CHUNK_BYTES, FETCHED_CELLS, RowDatabase, identifier
 from headworks.history.changes.row_spool import RowSpool
 from headworks.history.files.day_files import day_numbers
+from headworks.history.files.external_sort import regrouped
 from headworks.history.files.file_names import DAY_MAX, DAY_MS, day_of, day_period
 from headworks.history.files.row_groups import ANY_KEY, row_groups, within
 from headworks.history.files.storage import StoredFile
@@ -52,6 +53,12 @@ class Workspace:
     def new_spool(self) -> RowSpool:
         """A spool that is closed with the workspace."""
         return self._resources.enter_context(closing(RowSpool(self.scratch)))
+
+    def spooled(self, spool: RowSpool, day: int, schema: pa.Schema) -> Iterator[pa.Table]:
+        """The rows of a day in a schema, which may be much wider than theirs."""
+        step = FETCHED_CELLS // len(schema)
+        parts = (rows.slice(start, step) for rows in spool.read(day) for start in range(0, len(rows), step))
+        return regrouped((self.columns.convert(part, schema) for part in parts), CHUNK_BYTES)
 
     def stored_days(self, period: range) -> list[int]:
         """The days on which a period may have rows. Call this before `read_day`."""

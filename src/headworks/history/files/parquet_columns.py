@@ -81,7 +81,7 @@ class Columns:
         }
         self.placeholders: dict[str, str] = {}  # an example for each column in which one became null
         self.mixed: set[str] = set()  # the string columns that have received undeclared numbers
-        self._spellings = {name.casefold(): name for name in reversed(self._columns)}
+        self._spellings: dict[str, str] = {name.casefold(): name for name in reversed(self._columns)}
 
     @property
     def schema(self) -> pa.Schema:
@@ -282,7 +282,7 @@ def _candidates(values: list[Any], before: ColumnState | None, declared: FieldTy
     kinds = {*map(type, values)} - {type(None)}
     if not (kinds or declared or before):
         return
-    preferred = [_storage_type(declared, values)] if declared else []
+    preferred = [storage_type(declared, values)] if declared else []
     if kinds == {bool}:
         preferred.append(BOOLEAN)
     elif kinds == {int}:
@@ -290,12 +290,12 @@ def _candidates(values: list[Any], before: ColumnState | None, declared: FieldTy
     elif kinds <= {int, float, Decimal}:
         preferred.append(FLOAT64)
     yield from (candidate for candidate in preferred if before is None or _widens(before, candidate))
-    if kinds <= {int, float, Decimal} and (before is None or _widens(before, _storage_type(DECIMAL, values))):
-        yield _storage_type(DECIMAL, values)
+    if kinds <= {int, float, Decimal} and (before is None or _widens(before, storage_type(DECIMAL, values))):
+        yield storage_type(DECIMAL, values)
     yield TEXT
 
 
-def _storage_type(declared: FieldType, values: list[Any]) -> FieldType:
+def storage_type(declared: FieldType, values: list[Any]) -> FieldType:
     """The closest type that common Parquet readers support."""
     if declared.kind == "json":
         return TEXT

@@ -1,6 +1,6 @@
 """Turns the rows of a CSV file into records and writes them. Called by `cli/commands/topic.py`.
 
-The file is read three times: to infer types, to validate the records, and to write them. All passes use a temporary
+The file is read several times: to infer types, to validate the records, and to write them. All passes use a temporary
 copy, so that stdin works and a file that changes meanwhile cannot bypass validation.
 """
 
@@ -11,7 +11,7 @@ import json
 import shutil
 import tempfile
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import UTC, tzinfo
 from math import inf
 from typing import IO, Any
@@ -21,11 +21,12 @@ from headworks.client.responses import Topics
 from headworks.connectors.csv_files.columns import Column, resolve_types
 from headworks.connectors.csv_files.decoding import FALLBACK, detect_encoding
 from headworks.connectors.csv_files.layout import CsvOptions, detect_layout
+from headworks.connectors.csv_files.repeated_hour import RepeatedTime, RowOrder, resolve_repeated
 from headworks.connectors.fields import TIMESTAMPTZ
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
-from headworks.model.device_values import parse_zone
+from headworks.model.device_values import parse_time, parse_zone
 from headworks.model.field_types import TEXT
 from headworks.model.specs import DEFAULT_RETENTION_S, TopicSpec
 from headworks.operations.applied_spec import applied_spec
@@ -40,6 +41,7 @@ from headworks.streams.log.record_batch import Record
 
 RECORD_BYTES_MAX = 1_000_000  # below Kafka's default message size limit
 BATCH_BYTES = 400_000
+NEAR_MS = 30 * 60_000
 
 
 class CsvTable:
@@ -76,6 +78,13 @@ class CsvTable:
         self._columns = [
             (index, column) for index, column in enumerate(columns) if self.layout.names[index] or not column.is_empty
         ]
+        self._repeated_times = dict[int, int]()  # by line
+        paths = {rule.name: names.index(rule.path[0]) for rule in rules}
+        for rule in (rule for rule in rules if rule.name == "time" and (rule.zone or zone).utcoffset(None) is None):
+            key_index = paths.get("key", self._key_index)
+            rows = self.layout.rows(self._text)
+            times = ((line, None if key_index is None else row[key_index], row[paths["time"]]) for line, row in rows)
+            self._repeated_times = _repeated_times(times, rule.zone or zone, rule.pattern)
 
     def __iter__(self) -> Iterator[tuple[int, Record]]:
         """Yield the line number and record of each row. Its timestamp is 0 unless a field sets it."""
@@ -87,6 +96,7 @@ class CsvTable:
                 raise Refused(f"the key column is empty on line {line}")
             record = Record(key, value)
             if self._interpreter:
+                near_ms = self._repeated_times.get(line, near_ms)
                 try:
                     (record,), _, _ = self._interpreter.apply([record._replace(timestamp_ms=now_ms)], near_ms)
                 except Refused as error:
@@ -95,6 +105,29 @@ class CsvTable:
             if len(record.value or b"") + len(record.key or b"") > RECORD_BYTES_MAX:
                 raise Refused(f"the record on line {line} is larger than {RECORD_BYTES_MAX:,} bytes")
             yield line, record
+
+
+def _repeated_times(rows: Iterable[tuple[int, str | None, str]], zone: tzinfo, pattern: str) -> dict[int, int]:
+    """The instants of the lines whose local time occurs twice, unless each is close enough to the previous row."""
+    repeated, rises, falls = dict[int, RepeatedTime](), 0, 0
+    previous_ms = previous_first_ms = None
+    is_dense = True
+    for line, key, text in rows:
+        try:
+            both = [round(parse_time(text, zone, near_ms, pattern).timestamp() * 1000) for near_ms in (0, 2**62)]
+        except ValueError:  # the next pass reports it
+            return {}
+        if previous_first_ms is not None:
+            rises += both[0] > previous_first_ms
+            falls += both[0] < previous_first_ms
+        nearest_ms = both[0] if previous_ms is not None and 2 * previous_ms < sum(both) else both[1]
+        if both[0] != both[1]:
+            repeated[line] = RepeatedTime(key, *both)
+            is_dense &= previous_ms is not None and -NEAR_MS < nearest_ms - previous_ms <= NEAR_MS
+        previous_ms, previous_first_ms = nearest_ms, both[0]
+    if is_dense:
+        return {}
+    return dict(zip(repeated, resolve_repeated(list(repeated.values()), RowOrder(rises, falls), zone), strict=True))
 
 
 def _interpreter(entries: Collection[str], zone: tzinfo) -> Interpreter:
@@ -140,7 +173,7 @@ def import_csv(
                 if fault := readers.usable(completed(row), spec)[1]:
                     raise Refused(f"line {line} is not valid for {name}: {fault}")
                 if 0 < row.timestamp_ms / 1000 < time.time() - retention_s:
-                    hint = "raise the topic's `retention`, or the record could be deleted at once"
+                    hint = "the record could be deleted at once; import past readings with `hw topic load`"
                     raise Refused(f"the time on line {line} is beyond the retention of {name}", hint=hint)
                 total += 1
         except Refused as error:

@@ -1,0 +1,34 @@
+"""The options of the commands that read a CSV file. They are the fields of `CsvOptions`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import click
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+_OPTIONS = (
+    click.option("--key-column", metavar="COLUMN", help="CSV: use this column as the record key."),
+    click.option("--encoding", metavar="NAME", help="CSV: character encoding (default: detected)."),
+    click.option("--delimiter", metavar="CHAR", help="CSV: field delimiter (default: detected)."),
+    click.option("--decimal", type=click.Choice([".", ","]), help="CSV: decimal separator (default: detected)."),
+    click.option("--header-line", type=click.IntRange(min=1), metavar="N", help="CSV: line with the column names."),
+    click.option("--data-line", type=click.IntRange(min=1), metavar="N", help="CSV: first line of data."),
+    click.option("--last-line", type=click.IntRange(min=1), metavar="N", help="CSV: last line of data."),
+    click.option(
+        "--columns", metavar="A,B,C", help="CSV: column names. Add --header-line to replace an existing header."
+    ),
+    click.option("--string", "strings", multiple=True, metavar="COLUMN", help="CSV: import as text. Repeatable."),
+    click.option(
+        "--field", "fields", multiple=True, metavar="NAME=DEFINITION", help="CSV: as in `fields`. Repeatable."
+    ),
+    click.option("--null", "nulls", multiple=True, metavar="TEXT", help="CSV: marks a missing value. Repeatable."),
+)
+
+
+def csv_options(command: Command) -> Command:
+    """Add the options to a command."""
+    for option in reversed(_OPTIONS):
+        option(command)
+    return command
