@@ -15,6 +15,7 @@ import json
 import lzma
 import re
 import sys
+import typing
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -179,6 +180,8 @@ def _python(path: str, value: Any) -> Iterator[str]:
         for name, below in inspect.getmembers(value):
             if not name.startswith("_") or name in ("__init__", "__enter__", "__iter__", "__aenter__", "__aiter__"):
                 yield from _python(f"{path}.{name}", below)
+    elif typing.get_origin(value) is typing.Union:  # recorded as a function, which it resembles until Python 3.14
+        yield from _python(path, lambda *args, **kwargs: None)
     elif callable(value):
         yield f"{path} function"
         if getattr(value, "__objclass__", None) is BaseException:  # has a signature since Python 3.13

@@ -16,7 +16,7 @@ from headworks.errors import NotFound, Refused
 from headworks.extras import install_command, is_installed
 from headworks.foundation.durations import duration
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import group_of, stage_in
+from headworks.model.stages import Address, group_of, stage_in
 from headworks.names import short, split_app
 from headworks.streams.client.interface import KafkaClient
 
@@ -126,16 +126,7 @@ def corrected_periods(directory: str, group: str) -> list[tuple[int, int]]:
     from headworks.history.files.journal import read_journal
 
     with storage.reading():
-        corrections = read_journal(storage).corrections
-    effective = set[int]()
-    for correction in reversed(corrections):
-        if correction.undone_by not in effective:
-            effective.add(correction.number)
-    return [
-        (correction.start_ms, correction.end_ms)
-        for correction in corrections
-        if correction.number in effective and correction.action not in ("undo", "recompute")
-    ]
+        return [(correction.start_ms, correction.end_ms) for correction in read_journal(storage).in_effect]
 
 
 def _open_directory(directory: str, group: str) -> tuple[Storage, Callable[[str], Head]]:

@@ -99,7 +99,8 @@ class ArchiveSnapshot:
         """The days of the period that have lost a file other than by retention."""
         kept_from_ms, period = max(self.kept_from_ms, self._expired_before_ms), self._period
         unexpired = (part for part in self._evidence.missing if part.start >= kept_from_ms)
-        return sorted(day_of(part.start) for part in unexpired if part.start < period.stop and part.stop > period.start)
+        gaps = without((Gap(part.start, part.stop, "missing_files") for part in unexpired), self.journal.filled)
+        return sorted(day_of(gap.start_ms) for gap in gaps if gap.overlaps(period))
 
     def topic_parts(self, cluster: KafkaClient, topic: str) -> list[TopicPart]:
         """`topic_ranges`, with the test for the archive's own dead letters that were redriven after its last commit."""
@@ -241,7 +242,9 @@ class ArchiveSnapshot:
         expired_ms, replayed_ms = self.complete_from_ms(), self._continuity.replayed_before_ms
         if replayed_ms != -(-self._archive_from_ms() // DAY_MS) * DAY_MS:  # 0.4.0 noted expired days in the same way
             gaps.append(Gap(0, replayed_ms, "replayed"))
-        return [gap for gap in joined(without(gaps, [(TIME_MIN, expired_ms)])) if gap.overlaps(period)]
+        return [
+            gap for gap in joined(without(gaps, [(TIME_MIN, expired_ms), *self.journal.filled])) if gap.overlaps(period)
+        ]
 
     def complete_from_ms(self) -> int:
         """Earlier records have expired from both the archive and the topic; 0 if none have."""
@@ -253,7 +256,7 @@ class ArchiveSnapshot:
         return max(self._topic_from_ms(), self._evidence.recomputed_until_ms, *changed)
 
     def _losses(self) -> list[Gap]:
-        gaps = (*self._recorded_gaps, *self._pending_gaps)
+        gaps = without([*self._recorded_gaps, *self._pending_gaps], self.journal.filled)
         return joined(gap for gap in gaps if gap.cause != "unarchived" and gap.end_ms > self._expired_before_ms)
 
     def _unfilled(self, gaps: Iterable[Gap]) -> list[Gap]:

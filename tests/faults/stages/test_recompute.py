@@ -9,9 +9,10 @@ import psycopg
 import pytest
 
 from headworks.errors import Conflict, Corrupt, Refused, Unavailable
+from headworks.history.changes import recomputed
 from headworks.operations.recompute.chain import Superseded
 from headworks.stage.databases import table_retention
-from headworks.stage.recompute import archive_range, steps, table_range
+from headworks.stage.recompute import steps, table_range
 from headworks.stage.recompute.messages import ColumnSum
 from headworks.stage.recompute.ranges import TimeRange
 from headworks.streams.client.connect import connect
@@ -367,7 +368,7 @@ def test_tombstones_are_not_applied_again(line):
 
 @pytest.mark.parametrize("moves", range(3))
 def test_an_archive_recovers_from_an_interrupted_commit(line, monkeypatch, moves):
-    monkeypatch.setattr(archive_range, "RECORDS_MAX", 1)
+    monkeypatch.setattr(recomputed, "RECORDS_MAX", 4)
     edited(line, FILES)
     line.deliver(5)
     remaining, move = list(range(moves)), Path.replace

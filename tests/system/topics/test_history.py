@@ -19,9 +19,11 @@ from support.cli import Site, site
 from support.waiting import wait_for
 
 PLATFORM = """
-topics: {readings: {partitions: 2, retention: forever}, bare: {}}
+topics: {readings: {partitions: 2, retention: forever}, bare: {}, meters: {}}
 stages:
   archive: {from: readings, to: "parquet:archive/?every=0.2s&merge=daily&retention=30d"}
+  keep: {from: meters, to: "parquet:meters/"}
+  table: {from: meters, to: "sqlite:meters.db?table=t"}
 """
 DAY_MS, NOW_MS = 86_400_000, round(time.time() * 1000)
 
@@ -113,3 +115,20 @@ def test_a_backup_holds_the_lock_that_postpones_merging(here: Site) -> None:
             backup = pool.submit(here.hw, "backup", str(here.folder / "backup.tar.gz"))
             wait_for(is_held, "the backup's lock")
         backup.result().good()
+
+
+def test_past_readings_are_loaded_corrected_and_restored(here: Site) -> None:
+    def change(*arguments: str) -> dict[str, Any]:
+        return here.hw("topic", *arguments, "--yes", "--json").good().json
+
+    (export := here.folder / "export.csv").write_text("time;a;b\n2025-01-01 00:00;10,5;20\n")
+    send(here, 1, topic="meters", kwh=100)
+    load = ("load", "meters", str(export), "--signals", "{key}", "--field", "kwh=value")
+    assert "would add 2 rows" in here.hw("topic", *load).good().out
+    assert change(*load, "--note", "old logger")["added"] == 2
+    scaled = change("correct", "meters", "--from", "earliest", "--key", "a", "--set", "kwh = kwh * 10")
+    assert scaled["recompute"] == ["hw stage recompute table --from 2025-01-01T00:00:00Z"]
+    assert column(here, "select kwh from history.meters order by time, key") == [105, 20, 1000, 100]
+    change("correct", "meters", "--undo", "2")
+    listing = here.hw("topic", "history", "meters").good().out
+    assert all(text in listing for text in ("has 4 rows", "no known gaps", "old logger", "(undone by 3)"))

@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from headworks.connectors.parquet.runtime import maintenance
+from headworks.connectors.parquet.runtime.range_target import ArchiveRange
 from headworks.connectors.parquet.runtime.target import ParquetTarget, create_target
 from headworks.history import overlap
 from headworks.history.files.file_names import DAY_MS, day_of
@@ -29,7 +30,6 @@ from headworks.model.stages import StageSpec
 from headworks.operations.query import engine
 from headworks.operations.query.scan import ALL_TIME, Scan
 from headworks.operations.query.tables import TableCatalog
-from headworks.stage.recompute.archive_range import ArchiveRange
 from headworks.stage.recompute.ranges import TimeRange
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topic_lookup import id_of

@@ -97,6 +97,7 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
 )
 @csv_options
 @click.option("--replace", is_flag=True, help="Overwrite stored values that differ, instead of refusing the files.")
+@click.option("--fill-gaps", is_flag=True, help="The files are complete, so stop reporting the gaps in their period.")
 @click.option("--note", default="", help="The source or reason, for `hw topic history`.")
 @click.option("--yes", is_flag=True, help="Change the history instead of previewing the effect.")
 @output_options
@@ -126,7 +127,8 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
     choice["period"] = period_of(zone, choice["start"], choice["end"])
     options = ExportOptions(**{option: choice[option] for option in ExportOptions._fields})
     exports = Exports(files, options, zone.rules, progress)
-    run_change(cli, name, lambda _: Load(exports.read, exports.warnings, replace=choice["replace"]), choice, progress)
+    edit = Load(exports.read, exports.warnings, replace=choice["replace"], fills_gaps=choice["fill_gaps"])
+    run_change(cli, name, lambda _: edit, choice, progress)
 
 
 def _check_usage(choice: Mapping[str, Any]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterator
 from datetime import tzinfo
 
 from headworks.cli.text import Display, columns
@@ -17,7 +18,7 @@ AT_MAX = 253_402_000_000  # shortly before the year 10000
 def overview_view(response: Answer, display: Display, zone: tzinfo) -> list[str]:
     """`hw.topic-history/1`."""
     stored = f"{pluralize(response['rows'], 'row')} in {pluralize(response['files'], 'file')}"
-    lines = [f"{response['archive']} has {stored}{_extent(response, zone)}"]
+    lines = [f"{response['archive']} has {stored}{_extent(response, zone)}", *_coverage(response, zone)]
     rows = [
         [
             str(change["number"]),
@@ -33,6 +34,20 @@ def overview_view(response: Answer, display: Display, zone: tzinfo) -> list[str]
     if not rows:
         return [*lines, "no loads or corrections"]
     return [*lines, "", *columns(["CHANGE", "AT", "BY", "REMOVED", "ADDED", "NOTE", "COMMAND"], rows, display)]
+
+
+def _coverage(response: Answer, zone: tzinfo) -> Iterator[str]:
+    if count := response["unarchived_offsets"]:
+        yield f"not archived yet: up to {pluralize(count, 'record')}"
+    if at := response["expired_before"]:
+        yield f"the archive has deleted rows from before {_clock(at, zone)}"
+    if at := response["topic_complete_from"]:
+        yield f"the topic has deleted records from before {_clock(at, zone)}"
+    for gap in response["gaps"]:
+        start = f"from {_clock(gap['from'], zone)} " if gap["from"] else ""
+        yield f"gap {start}until {_clock(gap['until'], zone)}: {gap['reason']}"
+    if not response["gaps"]:
+        yield "no known gaps"
 
 
 def _description(change: Answer) -> str:
@@ -67,6 +82,8 @@ def _summary(response: Answer) -> str:
         verb, past, subject = "delete", "deleted", removed
     elif response["added"]:
         verb, past, subject = "add", "added", added
+    elif response["filled_gaps"]:
+        verb, past, subject = "close", "closed", pluralize(response["filled_gaps"], "gap")
     else:
         verb, past, subject = "convert", "converted", pluralize(response["rewritten_files"], "file")
     return f"{past} {subject}" if response["done"] else f"would {verb} {subject}"

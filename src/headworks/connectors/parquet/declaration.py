@@ -43,7 +43,7 @@ DIRECTORY = Connector(
         "retention": s3.OPTIONS["retention"],
     },
     single_instance="only one process can write to a directory",
-    recompute="headworks.stage.recompute.archive_range:ArchiveRange",
+    recompute="headworks.connectors.parquet.runtime.range_target:ArchiveRange",
     archive="headworks.connectors.parquet.runtime.target:open_archive",
 )
 TARGETS = (DIRECTORY, s3.TARGET)

@@ -181,10 +181,12 @@ def _outcome(workspace: Workspace, edit: Edit, order: ChangeOrder) -> ChangeOutc
         end_ms=max((period.stop for period in periods), default=0),
         removed=workspace.removed.counts.total(),
         added=workspace.added.counts.total(),
+        filled=workspace.filled,
         former_types={name: str(field_type_of(columns.before.field(name).type)) for name in sorted(columns.retyped)},
     )
     outdated = outdated_files(workspace)
-    has_effect = bool(periods or columns.retyped or (edit.changes_types and outdated))
+    has_effect = bool(periods or columns.retyped or workspace.filled or (edit.changes_types and outdated))
+    has_effect |= isinstance(edit, Undo)
     warnings = [f"column `{name}` has mixed types; give it one with --retype" for name in sorted(columns.mixed)]
     return ChangeOutcome(
         correction,

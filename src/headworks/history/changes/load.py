@@ -8,7 +8,10 @@ import pyarrow as pa
 
 from headworks.history.changes.reconciling import Reconciler
 from headworks.history.changes.workspace import SQL_TIME, Workspace
+from headworks.history.coverage import describe_gaps
 from headworks.history.files.journal import Action
+
+_FILLABLE = ("missed", "skipped", "unarchived", "missing_files", "omitted")
 
 
 class Load:
@@ -18,9 +21,15 @@ class Load:
     changes_types = False
 
     def __init__(
-        self, read: Callable[[pa.Schema], Iterable[pa.Table]], warnings: Sequence[str] = (), *, replace: bool = False
+        self,
+        read: Callable[[pa.Schema], Iterable[pa.Table]],
+        warnings: Sequence[str] = (),
+        *,
+        replace: bool = False,
+        fills_gaps: bool = False,
     ) -> None:
         self._read, self._warnings, self._replace = read, warnings, replace
+        self._fills_gaps = fills_gaps
         self.period = SQL_TIME
 
     def compute(self, workspace: Workspace) -> None:
@@ -29,4 +38,10 @@ class Load:
         reconciler.receive(self._read(workspace.columns.before))
         reconciler.finish()
         workspace.warnings += self._warnings
-        self.period = reconciler.period
+        self.period = period = reconciler.period
+        gaps = [gap for gap in workspace.snapshot.gaps(period) if gap.cause in _FILLABLE]
+        if self._fills_gaps:
+            workspace.filled = [(max(gap.start_ms, period.start), min(gap.end_ms, period.stop)) for gap in gaps]
+        elif gaps:
+            advice = "if the files have the missing readings of all devices, add --fill-gaps"
+            workspace.warnings.append(f"the history has {describe_gaps(gaps)}; {advice}")

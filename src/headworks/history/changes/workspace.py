@@ -43,6 +43,7 @@ class Workspace:
         self.removed, self.added = self.new_spool(), self.new_spool()
         self.sorted_days = set[int]()
         self.skipped = 0
+        self.filled = list[tuple[int, int]]()  # see `Correction`
         self.warnings = list[str]()
         self._removed_ids = self.new_spool()  # by the serial number of their group
         self._serials = defaultdict[StoredFile, dict[int, int]](dict)  # by the group's number in the file

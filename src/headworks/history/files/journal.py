@@ -40,6 +40,7 @@ class Correction(msgspec.Struct, omit_defaults=True):
     added: int = 0
     undone_by: int = 0
     former_types: dict[str, str] = {}  # of the columns that it has retyped
+    filled: Periods = []  # the gaps that a load has closed
 
 
 class Journal(msgspec.Struct, omit_defaults=True):
@@ -58,6 +59,20 @@ class Journal(msgspec.Struct, omit_defaults=True):
     def next_number(self) -> int:
         """The number of the next correction."""
         return self.corrections[-1].number + 1 if self.corrections else 1
+
+    @property
+    def in_effect(self) -> list[Correction]:
+        """The loads and corrections that are not undone. An undo can itself be undone."""
+        effective = dict[int, Correction]()
+        for correction in reversed(self.corrections):
+            if correction.undone_by not in effective:
+                effective[correction.number] = correction
+        return [correction for correction in reversed(effective.values()) if correction.action != "undo"]
+
+    @property
+    def filled(self) -> Periods:
+        """The periods whose gaps were closed by loads."""
+        return [period for correction in self.in_effect for period in correction.filled]
 
     def save(self, directory: Path, prefix: str) -> None:
         """Write the file durably, with the latest corrections."""
