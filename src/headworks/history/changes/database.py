@@ -50,9 +50,7 @@ class RowDatabase:
 
     def tables(self, sql: str) -> Iterator[pa.Table]:
         """The result in parts. Read all of them before the next statement."""
-        reader = self._session.execute(sql).to_arrow_reader(max(1, FETCHED_CELLS // self._width))
-        assert reader is not None
-        for batch in reader:
+        for batch in self._session.sql(sql).to_arrow_reader(max(1, FETCHED_CELLS // self._width)):
             rows = pa.table(batch)
             if "time" in rows.column_names:
                 rows = rows.set_column(rows.column_names.index("time"), "time", rows["time"].cast(TIME, safe=False))

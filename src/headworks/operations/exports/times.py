@@ -77,8 +77,8 @@ class TimeParser:
         """DuckDB accepts a year of any length, so Python checks the extremes."""
         with suppress(duckdb.Error), duckdb.connect(config={"threads": 1}) as database:
             database.register("cells", pa.table({"text": texts}))
-            query = database.execute("select strptime(text, ?) from cells", [self._pattern])
-            parsed = pa.table(query.to_arrow_table())[0].combine_chunks()
+            query = database.sql("select strptime(text, ?) from cells", params=[self._pattern])
+            parsed = query.to_arrow_table()[0].combine_chunks()
             numbers = parsed.cast(pa.int64())
             for extreme in (pc.min(numbers), pc.max(numbers)):
                 self._parsed(texts[pc.index(numbers, extreme).as_py()].as_py())
