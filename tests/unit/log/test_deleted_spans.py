@@ -10,6 +10,7 @@ from headworks.streams.log import deleted_spans
 from headworks.streams.log.deleted_spans import SPANS_MAX, SPANS_NAME, Span, StagePositions
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
+from support.volatile_disk import volatile_disk
 
 NOW_MS = round(time.time() * 1000)
 OLD_MS = NOW_MS - 10**9
@@ -87,3 +88,30 @@ def test_wrong_clocks_do_not_stretch_a_span(log):
 def test_a_damaged_file_counts_as_empty(tmp_path, content):
     (tmp_path / SPANS_NAME).write_bytes(content)
     assert deleted_spans.DeletedSpans(tmp_path, 5).before(5) == []
+
+
+def test_a_retained_segment_does_not_count_beyond_the_limit(log, monkeypatch):
+    monkeypatch.setattr(deleted_spans, "READS_MAX", 2)
+    write(log, [1, 2], [3, 4], [5]).roll()
+    partition = write(log, [99])
+    partition.delete_records(5)
+    assert spans(partition) == [span(0, 5, 1, 5, is_exact=False)]
+
+
+@pytest.mark.parametrize("suffix", ["log", "timeindex"])
+def test_damage_does_not_prevent_a_deletion_or_pass_for_exact(log, monkeypatch, suffix):
+    monkeypatch.setattr(deleted_spans, "READS_MAX", 1)
+    write(log, [1], [2]).roll()
+    partition = write(log, [3])
+    path = min(partition.folder.glob(f"*.{suffix}"))
+    path.write_bytes(bytes(path.stat().st_size))
+    assert partition.delete_records(2) == 2
+    assert [recorded.is_exact for recorded in spans(partition)] == [False]
+
+
+def test_spans_are_synced(log):
+    partition = write(log, [1], [2])
+    path = partition.folder / SPANS_NAME
+    with volatile_disk() as disk:
+        partition.delete_records(1)
+        assert disk.synced_content(path) == path.read_bytes()
