@@ -15,7 +15,8 @@ from headworks.client.find_home import home_with_node, known_homes, name_of
 from headworks.client.responses import Units
 from headworks.errors import Error
 from headworks.foundation.durations import duration
-from headworks.model.selection import Selector, read_label
+from headworks.model.label_selectors import read_label
+from headworks.model.selection import Selector
 from headworks.names import unit_of
 
 Function = TypeVar("Function", bound=Callable[..., Any])

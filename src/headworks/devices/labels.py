@@ -1,7 +1,7 @@
 """The labels of devices: the further columns of their list, and the fields in their topic's `device_labels`. Pure.
 
 A topic inherits both from the topics that stages derive it from, so an average or an alarm keeps its device's labels.
-Selectors are those of units: see `model/selection.py`.
+Selectors are those of units: see `model/label_selectors.py`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import msgspec
 from headworks.connectors.device_lists import Row, further, pack, unpack
 from headworks.connectors.table import SOURCES, parse_with_placeholders
 from headworks.model.devices import Labels
-from headworks.model.selection import fits_labels, read_label
+from headworks.model.label_selectors import fits_labels, read_label
 from headworks.model.specs import TopicSpec, UnitSpec
 from headworks.model.stages import SHARED, StageSpec, is_topic, without_topic_options
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from headworks.devices.search import Device, DeviceFilter, Selection, label_values, sort_key, state_counts
 from headworks.model.devices import Labels
-from headworks.model.selection import fits_labels
+from headworks.model.label_selectors import fits_labels
 
 BYTES_MAX = 4 << 20  # per node, as JSON
 LABELLED_MAX = 20_000  # keys per node

@@ -15,7 +15,7 @@ from headworks.devices.states import DeviceHealth, reading_state
 from headworks.devices.table import DeviceTable
 from headworks.foundation.redact import Redactor
 from headworks.model.devices import STATES, DeviceState, Labels
-from headworks.model.selection import fits_labels
+from headworks.model.label_selectors import fits_labels
 from headworks.values.types import Quality, matcher
 
 FAILED = "failed"  # selects every state but `good`

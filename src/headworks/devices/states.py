@@ -26,7 +26,7 @@ from headworks.foundation.durations import span
 from headworks.model.alert_rules import RuleSpec
 from headworks.model.device_readings import HEARTBEAT_S, DeviceUpdate, LatestRecord, LatestRecords, SourceStatus
 from headworks.model.devices import DeviceState, Labels
-from headworks.model.selection import fits_labels
+from headworks.model.label_selectors import fits_labels
 
 FROZEN_S = 2.5 * HEARTBEAT_S
 SILENT_TOGETHER_MIN = 3  # devices whose silence is blamed on a common cause, such as a frozen broker

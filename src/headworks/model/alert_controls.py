@@ -18,7 +18,7 @@ from headworks.errors import Refused
 from headworks.model.alert_rules import split_alarm_id
 from headworks.model.alerts import Problem
 from headworks.model.devices import split_device_id
-from headworks.model.selection import device_selectors, fits_labels
+from headworks.model.label_selectors import device_selectors, fits_labels
 from headworks.names import on_node, short, split_node, unit_of
 
 PATTERN_CHARS_MAX = 2500  # the longest percent-encoded ID

@@ -8,7 +8,7 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
-from headworks.model.selection import WantedLabel, read_label
+from headworks.model.label_selectors import WantedLabel, read_label
 from headworks.names import split_node
 
 DeviceState = Literal["good", "bad", "stale", "disconnected"]

@@ -16,7 +16,7 @@ from headworks.errors import Refused
 from headworks.model.alert_controls import Silence, SilenceIndex
 from headworks.model.alerts import Alert, Problem
 from headworks.model.devices import DeviceGroup, device_id, split_device_id
-from headworks.model.selection import device_selectors, fits_labels
+from headworks.model.label_selectors import device_selectors, fits_labels
 from headworks.model.specs import AlertRoute, AlertSettings, PlatformSpec
 from headworks.model.stages import StageSpec
 from support.config import loaded_from

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from headworks.config.differences.limits import Limits
 from headworks.model.alert_rules import RuleSpec
 from headworks.model.changes import SettingChange
-from headworks.model.selection import fits_labels
+from headworks.model.label_selectors import fits_labels
 from headworks.model.specs import UnitSpec
 from headworks.model.stage_graph import capture_before, filtered_replicas, reachable, reaches_replica
 from headworks.names import short

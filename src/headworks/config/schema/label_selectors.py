@@ -1,4 +1,4 @@
-"""The types of the keys that name the labels of devices, or select by them. See `model/selection.py`."""
+"""The types of the keys that name the labels of devices, or select by them. See `model/label_selectors.py`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pydantic import AfterValidator
 from headworks.config.schema.field_types import Constant
 from headworks.config.schema.section import one_or_many
 from headworks.errors import Refused
-from headworks.model.selection import SELECTORS_MAX, device_selectors
+from headworks.model.label_selectors import SELECTORS_MAX, device_selectors
 
 
 def _selectors(texts: list[str]) -> list[str]:

@@ -7,7 +7,7 @@ from math import inf
 from headworks.connectors.device_lists import unpack
 from headworks.devices.labels import RecordSelector, field_labels
 from headworks.model.alert_rules import RuleSpec
-from headworks.model.selection import read_label
+from headworks.model.label_selectors import read_label
 from headworks.streams.log.record_batch import Record
 
 UNMATCHED_S = 60.0

@@ -24,8 +24,8 @@ from headworks.devices.search import (
 from headworks.errors import NotFound, Refused
 from headworks.model.device_readings import BYTES_MAX, PATH, DeviceReceipt, DeviceUpdate
 from headworks.model.devices import STATES, DeviceState, Labels
+from headworks.model.label_selectors import device_selectors, fits_labels
 from headworks.model.merged_response import MergedResponse, int_parameter
-from headworks.model.selection import device_selectors, fits_labels
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.redacted import redactor_for

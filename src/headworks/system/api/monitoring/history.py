@@ -16,8 +16,8 @@ from headworks.errors import Refused, Unavailable
 from headworks.foundation.redact import Redactor
 from headworks.model.alert_controls import PATTERN_CHARS_MAX, matches_alert
 from headworks.model.episodes import Episode
+from headworks.model.label_selectors import fits_labels, read_label
 from headworks.model.merged_response import Unreachable, with_node_suffix
-from headworks.model.selection import fits_labels, read_label
 from headworks.names import on_node
 from headworks.system.alerts.redaction import visible_episode
 from headworks.system.api.context import ApiContext

@@ -24,8 +24,8 @@ from headworks.model.alert_controls import (
     Time,
 )
 from headworks.model.alert_rules import RULE, rule_unit
+from headworks.model.label_selectors import device_selectors
 from headworks.model.merged_response import Unreachable
-from headworks.model.selection import device_selectors
 from headworks.system.alerts.shapes import SilenceShape, silence_shape
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
