@@ -110,4 +110,4 @@ def _naming(condition: Condition, stage: StageDevices, keys: Iterable[str]) -> C
     if group.count > 1 or group.keys[0] not in text:
         more = f" and {group.count - len(group.keys):,} more" if group.count > len(group.keys) else ""
         text += f"; affects {', '.join(group.keys)}{more}"
-    return replace(condition, text=text, labels=group.common_labels, devices=group)
+    return replace(condition, text=text, labels=group.shared_labels, devices=group)

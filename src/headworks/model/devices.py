@@ -40,7 +40,7 @@ class DeviceGroup(msgspec.Struct, frozen=True):
         return cls(tuple(devices)[:NAMED_MAX], len(devices), values)
 
     @property
-    def common_labels(self) -> Labels:
+    def shared_labels(self) -> Labels:
         """The labels in which all devices agree."""
         return {name: values[0] for name, values in self.values.items() if len(values) == 1}
 

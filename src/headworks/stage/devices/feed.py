@@ -32,7 +32,7 @@ from headworks.model.device_readings import (
 from headworks.streams.log.record_batch import Record
 from headworks.unit.calls import Endpoint, call_once
 
-TIMEOUT_S, RETRY_S = 2.0, 5.0
+TIMEOUT_S, RETRY_S = 2.0, 1.0
 SILENCE_FRACTION = 0.1  # heartbeats slow down as a silence grows, so that each device is found overdue in time
 _decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
