@@ -120,6 +120,7 @@ nav:
       - operations/console.md
       - operations/monitoring.md
       - operations/alerts.md
+      - operations/episodes.md
       - operations/volumes.md
       - operations/backup.md
       - operations/restore.md

@@ -15,9 +15,9 @@ from headworks.system.alerts.ended import acknowledge_ended, ended_alarms
 from support.alarm_plant import Plant, SystemProcess
 from support.sizes import seeds, size
 
-STEP_S, STEPS = 2.0, 300
+STEP_S, STEPS = 2.0, size("ALARM_STEPS", 300, gate=150)
 OUTAGE_S_MAX, UPTIME_S_MIN = 40, 40
-DELAY_S_MAX = 2 * OUTAGE_S_MAX  # also covers `alerts.after` and the reports
+DELAY_S_MAX = OUTAGE_S_MAX + 50  # `alerts.after` before and after a restart, and the reports
 STEADY_S = 100  # between the failure and the repair of a device, so that each outlasts `alerts.after` and an outage
 
 
@@ -50,12 +50,13 @@ class Pump:
         current = self.violations[-1] if self.violations and self.violations[-1].resolved_at is None else None
         if celsius is not None:
             is_high, is_low = self.high is not None and celsius > self.high, self.low is not None and celsius < self.low
-            if current is None and (is_high or is_low):
-                self.violations.append(Expected(at, celsius, self.high if is_high else self.low))
-            elif current and (is_high or is_low):
-                current.peak = (max if current.limit == self.high else min)(current.peak, celsius)
+            limit = self.high if is_high else self.low if is_low else None
+            if current and current.limit == limit:
+                current.peak = (max if is_high else min)(current.peak, celsius)
             elif current:
                 current.resolved_at = at
+            if limit and (current is None or current.resolved_at):
+                self.violations.append(Expected(at, celsius, limit))
         fields = {"celsius": celsius, "low": self.low, "high": self.high, "line": self.line}
         return Record(self.key.encode(), json.dumps(fields).encode(), (), int(at * 1000))
 
@@ -142,6 +143,16 @@ class Night:
         self.repair()
         self.plant.advance(STEP_S, [], set())
 
+    def has_crowded_messages(self) -> bool:
+        """Whether a further violation was sent within `alerts.after` of the previous message."""
+        told_at = dict[str, float]()
+        for _, notice in self.plant.delivered:
+            is_recurrence = notice.is_recurrence and notice.alert.problem.labels["line"] != "0"
+            if is_recurrence and notice.alert.told_at - told_at[notice.id] < self.plant.spec.alerts.after_s:
+                return True
+            told_at[notice.id] = notice.alert.told_at
+        return False
+
     def may_be_silenced(self, pump: Pump, expected: Expected) -> bool:
         silences = (item for item in self.silences if pump.line == 0 and item.pattern in ("*", pump.key))
         return any(item.from_at - DELAY_S_MAX <= expected.since_at <= item.until_at for item in silences)
@@ -192,6 +203,7 @@ def test_every_episode_is_notified_and_recorded(seed, version, tmp_path, monkeyp
             night.step(is_flood=number % 100 == 60)
         night.finish()
         assert not plant.system.controller.state.alerts and not plant.outbox.announced
+        assert not night.has_crowded_messages()
         assert any(notice.alert.problem.group for _, notice in plant.delivered), "a digest"
         assert "cannot check p1, p29 against `high` and `low`" in plant.rule.warning
         for pump in night.pumps:

@@ -72,13 +72,13 @@ def bakery() -> Iterator[Site]:
 
 def test_an_engineer_reconstructs_the_night(browser: Browser) -> None:
     with bakery() as here:
-        tab = new_tab(browser, Client(here.home).call("POST", "/v1/console/access", {"role": "responder"})["url"])
+        tab = new_tab(browser, Client(here.home).call("POST", "/v1/console/access", {"role": "operator"})["url"])
         page, main = tab.page, tab.page.get_by_role("main")
         tab.open("overview")
         ended = page.get_by_role("region", name="Ended alarms").get_by_role("article")
         expect(ended.filter(has_text="oven-13")).to_contain_text("9 times")
-        ended.get_by_role("link", name="oven-7: celsius is 226.1, above 225").click()
-        expect(main).to_contain_text(re.compile("line 2.*Duration22 min.*Peak280limit 225"))
+        ended.get_by_role("link", name="oven-7: celsius is 232.6, above 225").click()
+        expect(main).to_contain_text(re.compile("line 2.*Duration22 min.*Peak280.5limit 225"))
         expect(page.get_by_role("img", name=re.compile("1 series.* to 280"))).to_be_visible()
         expect(page.get_by_role("figure")).to_contain_text("limit: 225")
         expect(page.get_by_role("figure").get_by_role("link", name="oven-7")).to_be_visible()
@@ -97,7 +97,9 @@ def test_an_engineer_reconstructs_the_night(browser: Browser) -> None:
         expect(page.get_by_role("heading", level=1)).to_contain_text("oven-30: celsius is")
         main.get_by_role("link", name="History", exact=True).click()
         expect(main).to_contain_text(f"{EPISODES} episodes in the last 24 h")
-        expect(page.get_by_role("list", name="Most frequent")).to_contain_text(re.compile("^overheat on oven-139 times"))
+        expect(page.get_by_role("list", name="Most frequent")).to_contain_text(
+            re.compile("^overheat on oven-139 times")
+        )
         page.get_by_role("searchbox").fill("line=2")
         page.get_by_role("button", name="Between …").click()
         page.get_by_label("From (").fill(time.strftime("%Y-%m-%dT%H:%M", time.gmtime(time.time() - 3 * 3600)))
@@ -107,7 +109,7 @@ def test_an_engineer_reconstructs_the_night(browser: Browser) -> None:
             page.get_by_role("button", name="Download CSV").click()
         rows = list(csv.DictReader(download.value.path().read_text(encoding="utf-8-sig").splitlines()))
         (row,) = [row for row in rows if row["device"] == "oven-7"]
-        assert (len(rows), row["seconds"], row["peak"]) == (3, "1320", "280") and row["notes"].endswith(NOTE)
+        assert (len(rows), row["seconds"], row["peak"]) == (3, "1320", "280.5") and row["notes"].endswith(NOTE)
 
         tab.open("overview")
         expect(ended).to_have_count(5)

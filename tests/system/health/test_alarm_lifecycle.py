@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import os
 import signal
 
@@ -170,3 +171,39 @@ def test_a_new_key_pattern_announces_no_false_recovery():
         here.hw("apply").good()
         wait_for(lambda: "rule changed, state unknown: rule hot: fan" in str(chat.posts), "the excluded key")
         assert "pump" in alarms(here) and ("AlertSolved", "rule:hot:pump") not in chat.alerts()
+
+
+RECURRING = """
+version: 2
+topics: {readings: {}}
+alerts: {after: 3s, to: URL/, rules: {hot: {topic: readings, by: device, when: celsius > 90}}}
+"""
+
+
+def test_a_new_violation_needs_a_new_acknowledgement_and_its_episode_is_backed_up():
+    with http_server() as chat, site() as here, site() as restored:
+        (here.folder / "platform.yaml").write_text(f"platform: plant{RECURRING}".replace("URL", chat.url))
+        here.hw("up", str(here.folder), "--wait").good()
+        send(here, {"=tank": 93})
+        first = wait_for(lambda: alarms(here).get("=tank", {}).get("episode"), "the alarm")
+        here.hw("alert", "ack", "rule:hot:*", "--note", "on my way").good()
+        for celsius in (97, 20, 120):
+            send(here, {"=tank": celsius})
+        wait_for(lambda: "violated again: rule hot: =tank: celsius is 120" in str(chat.posts), "the second message")
+        assert not alarms(here)["=tank"]["taken_by"] and "occurred 2 times" in here.hw("alert", "ls").out
+        shown = here.hw("alert", "note", first, "new valve").good().out
+        assert "peaked at 97 (limit 90)" in shown and "sent to webhook" in shown
+        for mistake in (("note", first, " "), ("show", "../x"), ("history", "--since", "1h", "--until", "2h")):
+            assert "cannot" in here.hw("alert", *mistake).err
+
+        here.hw("backup", str(archive := here.root / "backup.tar.gz")).good()
+        here.hw("down").good()
+        restored.hw("restore", str(archive)).good()
+        restored.hw("up", "-d").good()
+        send(restored, {"=tank": 20})
+        wait_for(lambda: "ended, but not acknowledged" in restored.hw("alert", "ls").out, "the end of the alert")
+        restored.hw("alert", "ack", "rule:hot:%3Dtank").good()
+        assert restored.hw("alert", "ls", "--json").json["ended"] == []
+        rows = list(csv.DictReader(restored.hw("alert", "history", "=tank", "--csv").good().out.splitlines()))
+        assert [(row["device"], row["peak"]) for row in rows] == [("'=tank", "120.0"), ("'=tank", "97.0")]
+        assert "on my way" in rows[1]["notes"] and "new valve" in rows[1]["notes"]

@@ -174,18 +174,51 @@ def test_an_alarm_escalates_after_the_loss_of_its_server() -> None:
         send(95, "open", "taken")
         wait_for(lambda: len(alarms(b)) == 2, "both alarms")
         b.hw("alert", "ack", "rule:hot:taken").good()
+        episode = alarms(a)["open"]["episode"]
+        a.hw("alert", "note", episode, "before the loss").good()
         settle(a.home, b.home)
 
         power_off(a)
         assert wait_for(pager.alerts, "the escalation") == [(RAISED, "rule:hot:open@a")]
         assert alarms(b)["open"]["state"] == "stale" and alarms(b)["taken"]["taken_by"]
         b.hw("alert", "ack", "rule:hot:open@a", "--note", "offline").good()
+        assert "before the loss" in b.hw("alert", "note", episode, "during the loss").good().out
+        assert b.hw("alert", "history", "rule:*", "--json").json["total"] == 2
         a.hw("up", "-d").good()
         wait_for(lambda: alarms(a)["open"]["note"] == "offline", "the acknowledgement")
+        wait_for(lambda: "during the loss" in a.hw("alert", "show", episode).out, "the note")
         assert "rule:hot:open@a" in b.hw("alert", "ls", "--json").out
         send(20, "open", "taken")
         wait_for(lambda: (SOLVED, "rule:hot:open@a") in pager.alerts() and not alarms(b), "the recovery")
         assert (RAISED, "rule:hot:open@a") not in chat.alerts()
+
+
+@pytest.mark.slow
+def test_servers_send_each_violation_of_an_edge_node() -> None:
+    with with_openssh(), http_server() as hook, machines("a", "b", "box", edges=["box"]) as (a, b, box):
+
+        def violate(celsius: int) -> None:
+            produce(bootstrap, "readings", [{"key": "p", "celsius": value} for value in (20, celsius)])
+            wait_for(lambda: f"celsius is {celsius}" in str(hook.posts), "the message")
+            settle(a.home, b.home)
+
+        def episodes(node: Site) -> list[tuple[float, str, bool]]:
+            listed = node.hw("alert", "history", "p", "--json").json["episodes"]
+            return [(item["peak"], item["note"], bool(item["notified"])) for item in listed]
+
+        a.up(f"alerts: {{after: 1s, to: '{hook.url}/'}}")
+        rules = "alerts: {after: 1s, rules: {hot: {topic: readings, when: celsius > 90}}}"
+        (box.folder / "platform.yaml").write_text(f"version: 2\nplatform: test\ntopics: {{readings: {{}}}}\n{rules}")
+        box.hw("up", str(box.folder), "--wait").good()
+        bootstrap = wait_for(lambda: Client(box.home).platform()["bootstrap"], "the broker")
+        violate(91)
+        violate(92)
+        assert [kind for kind, about in hook.alerts() if about == "rule:hot:p@box"] == [RAISED, "AlertRepeated"]
+        b.hw("alert", "ack", "rule:hot:p", "--note", "seen").good()
+        violate(93)
+        expected = [(93, "", True), (92, "seen", True), (91, "seen", True)]
+        wait_for(lambda: all(episodes(node) == expected for node in (a, b, box)), "the same history")
+        assert not any("acknowledged by" in node.hw("alert", "ls").out for node in (a, b, box))
 
 
 def assert_announced(servers, announced: set[str]) -> None:

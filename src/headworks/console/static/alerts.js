@@ -70,7 +70,8 @@ export const handling = ({ silence, ...alert }) => [
 ].filter(Boolean).map((line) => h("p", { class: "soft small" }, line));
 
 /** Advice on an alert about the platform. */
-export function remedy({ about, kind, fix, command: line }) {
+export function remedy({ about, kind, key, fix, command: line }) {
+  if (kind === "device") return [fix && h("p", {}, coded(fix)), h("p", {}, h("a", { href: `#/devices?${new URLSearchParams(key ? { filter: key } : { state: "failed" })}` }, key ? "Show the device" : "Show the failed devices"))];
   if (kind === "dead-letters" && !about.includes("@")) return h("p", {}, h("a", { href: `#/dead-letters/${encodeURIComponent(about.split(":")[1])}` }, "Inspect and redrive"));
   return [fix && h("p", {}, coded(fix)), line && h("div", {}, command(line))];
 }

@@ -4,10 +4,11 @@ import { h } from "./parts.js";
 
 const BOM = "\ufeff"; // without it, Excel does not read UTF-8
 const FORMULA = /^\s*[=+\-@＝＋－＠]|^[\t\r\n]/;
+const INNER_FORMULA = /[;\t\r\n](?=[ "]*[=+\-@＝＋－＠])/g; // many locales split cells there, despite the quotes
 const REVOKE_MS = 60_000;
 
 /** Devices choose their own names, so a string that a spreadsheet would evaluate gets a leading apostrophe. */
-const cell = (value) => (typeof value === "string" ? `"${FORMULA.test(value) ? "'" : ""}${value.replaceAll('"', '""')}"` : value ?? "");
+const cell = (value) => (typeof value === "string" ? `"${FORMULA.test(value) ? "'" : ""}${value.replace(INNER_FORMULA, "$&'").replaceAll('"', '""')}"` : value ?? "");
 
 /** `series`: [{ name, field, buckets }], as in a chart response. */
 function toRows(series) {

@@ -6,10 +6,10 @@ import { now } from "./connection.js";
 import { csvButton } from "./csv.js";
 import { chips, h, nothing, panel } from "./parts.js";
 import { poll } from "./series_chart.js";
-import { allRules, escapeGlob, loadRules } from "./thresholds.js";
+import { escapeGlob } from "./thresholds.js";
 import { historyLink, loadTrend, pathOf, TrendChart } from "./trends.js";
 
-const MARGINS = { fit: "Episode", 3600: "± 1 h", 43200: "± 12 h" };
+const MARGINS = { 0: "Episode", 3600: "± 1 h", 43200: "± 12 h" };
 const MARGIN_S_MIN = 120;
 const CHART_PX = 260;
 const POLL_MS = 10_000;
@@ -24,7 +24,7 @@ export class EpisodeTrend {
   constructor(view, episode) {
     this.view = view;
     this.episode = episode;
-    this.margin = "fit";
+    this.margin = "0";
     this.chart = new TrendChart(view, CHART_PX);
     this.unit = "";
     this.problem = "";
@@ -52,11 +52,9 @@ export class EpisodeTrend {
 
   /** @param {{ since: number, until: number }} period */
   async read(period) {
-    const { topic, field, key, record_key, node } = this.episode;
-    await loadRules();
+    const { topic, field, key, record_key } = this.episode;
     const series = seriesIn({ topic, field, by: this.episode.by, key: record_key }, key);
-    const isOwnTopic = !node || allRules().some((/** @type {{ topic: string }} */ rule) => rule.topic === topic);
-    if (!series || !isOwnTopic) return null;
+    if (!series) return null;
     const { by, name } = series;
     const only = by === "key" ? { key: escapeGlob(name) } : by !== "none" && { names: [name] };
     const response = await loadTrend(this.view, topic, period, { fields: [pathOf(field)], by, ...only });
@@ -73,7 +71,7 @@ export class EpisodeTrend {
       this.margin = margin;
       this.refresh();
     });
-    const title = `Trend of ${episode.field}`;
+    const title = `Trend of ${episode.field}${episode.node && `, from this node's topic ${episode.topic}`}`;
     if (!this.data?.response.series.length) return panel(title, tools, nothing(this.problem || this.placeholder()));
     const { response, since, until, link } = this.data;
     const own = spanOf(episode);
@@ -93,6 +91,8 @@ export class EpisodeTrend {
 
   placeholder() {
     if (this.data === undefined) return "Loading …";
-    return this.data ? "No readings of this period are stored." : "The readings are not available on this node.";
+    return this.data
+      ? "No readings of this period are stored."
+      : "The readings of this device cannot be told apart in its topic.";
   }
 }

@@ -111,7 +111,7 @@ export function lanes(ranking, episodes, { since, until }, linkOf) {
       "li",
       { "data-key": entry.about },
       h("a", { href: linkOf(entry) }, alertName(entry)),
-      h("div", { class: "lane", "aria-hidden": "true" }, bars),
+      h("div", { class: "alarm-lane", "aria-hidden": "true" }, bars),
       h("span", { class: "soft num" }, `${many(entry.count, "time")}, ${span(entry.total_s)}`),
     );
   }
@@ -120,8 +120,8 @@ export function lanes(ranking, episodes, { since, until }, linkOf) {
   const labels = ticks.map((at) => time(at, when(at).replace(/:\d\d$/, "")));
   return h(
     "div",
-    { class: "lanes" },
+    { class: "alarm-lanes" },
     h("ol", { "aria-label": "Most frequent" }, ranking.slice(0, LANES_MAX).map(lane)),
-    h("div", { class: "axis" }, h("p", {}, labels)),
+    h("div", { class: "alarm-lane-axis" }, h("p", {}, labels)),
   );
 }

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from headworks.core.episodes.recording import RECOVERED, episode_id, has_episodes
+from headworks.core.episodes.recording import RESOLVED, episode_id, has_episodes
 from headworks.model.episodes import Episode, EpisodeNote, Notified
 from headworks.model.events import HistoryEvent
 from headworks.model.merged_response import with_node_suffix
@@ -33,8 +33,9 @@ class AlertSummary(Struct):
 class AlertEpisode(AlertSummary):
     """One violation of a rule, or one occurrence of another alert. `resolved_at` is null while it lasts.
 
-    `outcome` is `recovered`, `retired`, `rule changed` or `unknown`. `reading` is the expression that has crossed
-    `limit`, and `peak` its worst value. `note` is that of the acknowledgement.
+    The `outcome` of a violation is `recovered`, `superseded`, `retired`, `rule changed` or `unknown`, and that of
+    another alert `resolved`. `reading` is the expression that has crossed `limit`, and `peak` its worst value. `note`
+    is that of the acknowledgement.
     """
 
     since_at: float
@@ -97,7 +98,7 @@ def episodes_of(events: Iterable[HistoryEvent], node: str = "") -> list[Episode]
             taken_at = (episode.taken_at or event.at) if data.get("by") else None
             episode = replace(episode, taken_by=data.get("by", ""), taken_at=taken_at, note=data.get("note", ""))
         if event.kind.endswith("Solved"):
-            episode = replace(episode, resolved_at=event.at, outcome=RECOVERED)
+            episode = replace(episode, resolved_at=event.at, outcome=RESOLVED)
         episodes[id] = episode
     return sorted(episodes.values(), key=lambda episode: -episode.since_at)
 

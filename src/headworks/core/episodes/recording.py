@@ -24,7 +24,7 @@ from headworks.model.notifications import Notice
 from headworks.names import split_node
 
 UNMATCHED_MAX = 5000  # deliveries whose episode has not arrived from its node yet
-RECOVERED = "recovered"
+RESOLVED = "resolved"
 _MEASURED = ("resolved_at", "outcome", "headline", "record_key", "field", "reading", "limit", "peak", "peak_at")
 
 
@@ -93,13 +93,19 @@ class EpisodeRecording:
             if episode.about in alerts or episode.node:
                 continue
             if episode.alert_since_at or rule_unit(episode.rule) not in units:
-                outcome = UNKNOWN if episode.topic else RECOVERED
+                outcome = UNKNOWN if episode.topic else RESOLVED
                 self._end(episode, self._ended_at.get(episode.about, now), outcome, now)
         self._ended_at = {about: self._ended_at.get(about, now) for about in alerts if about in recovering}
         self._observed = dict(alerts)
         if self._reported:
             self._reported.clear()
             self.match_deliveries(now)
+
+    def end_orphans(self, nodes: Container[str], now: float) -> None:
+        """End the episodes of nodes that are no longer among the other `nodes` of the cluster."""
+        for episode in [self.log.episodes[id] for id in sorted(self.log.open)]:
+            if episode.node and episode.node not in nodes:
+                self._end(episode, now, UNKNOWN, now)
 
     def _follow(self, alert: Alert, now: float) -> None:
         problem, since_at = alert.problem, round(alert.since_at, 3)

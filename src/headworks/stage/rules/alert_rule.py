@@ -4,6 +4,8 @@ Timers use the rule's own clock, which runs only while the rule does and is part
 step of the wall clock makes a device look silent. A key is judged by the time in which *other* keys were heard: if the
 whole topic is silent, that is one alarm.
 
+Each firing begins a violation (`violations.py`), and so does a key in alarm that crosses another limit instead.
+
 A late record is skipped, unless `late_runs.py` finds that the clock of its key was set back.
 
 Read next: `rule_delivery.py`, which drives the timers; `system/health/sources/rules.py`, which raises the conditions.
@@ -386,6 +388,7 @@ class AlertRule:
             wall_at = time.time() - (self.timers.now - change.at)
             if change.violates and subject.since_at is None and not subject.is_firing:
                 subject.since_at, subject.sample = change.at, change.sample
+                subject.raised_by = subject.causes = ()
                 subject.pending = replace(change.violation or Violation(), since_at=wall_at, peak_at=wall_at)
             transitions += self._apply_verdict(key, subject, change.verdict, held_ms, wall_at)
         self._clocks_set_back.add(key[1:], run.last_ms, self.timers.now - run.last_at)
@@ -415,6 +418,16 @@ class AlertRule:
             subject.since_arrival_ms = arrival_ms_of(record) if self._spec.for_s else None
             subject.since_at = now
             subject.sample, subject.pending = self._onset(key, record)
+            subject.raised_by = subject.causes
+        elif (
+            verdict.violates
+            and subject.is_firing
+            and self._measurements.is_superseded(subject.raised_by, subject.causes)
+        ):
+            self._end_violation(subject, event_time(record), "superseded")
+            subject.sample, subject.pending = self._onset(key, record)
+            subject.raised_by = subject.causes
+            self._begin_violation(key, subject, event_time(record))
         elif verdict.violates and subject.is_firing and subject.violation:
             subject.violation = with_peak(subject.violation, record, self._measurements)
         elif verdict.violates and subject.pending:

@@ -90,6 +90,13 @@ class Measurements:
             recovers = 1 if self._until is None or self._until.holds(met) else None
         return Verdict(violates, recovers), [when[number].comparison.sql for number in true]
 
+    def is_superseded(self, raised_by: Sequence[str], causes: Sequence[str]) -> bool:
+        """Whether a violation continues only because of comparisons that did not raise it."""
+        if raised_by == causes or self._until is not None:
+            return False
+        first = {n: item.sql for n, item in enumerate(self._when.comparisons) if item.sql in raised_by}
+        return self._when.holds(first) and not self._when.holds([n for n, sql in first.items() if sql in causes])
+
     def exceeded(self, record: Record, preferred: str) -> Measurement | None:
         """The first limit that a record violates. One whose field occurs in the text `preferred` goes first."""
         when = self._measure(record)[: self._count]

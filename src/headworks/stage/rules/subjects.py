@@ -28,6 +28,7 @@ class KeySubject(Subject, array_like=True, gc=False):
     late: LateRun | None = None
     since_arrival_ms: int | None = None  # of the record that has `since_ms`
     causes: tuple[str, ...] = ()  # see `measurements.py`
+    raised_by: tuple[str, ...] = ()  # the causes at the beginning of the violation
     pending: Violation | None = None  # the violation that waits for `for`
     violation: Violation | None = None  # the latest one that has fired
 

@@ -38,6 +38,7 @@ class EpisodeReplication:
         episodes.on_change.append(self.wake.set)
         self._sent = dict[str, int]()  # by node: the revision up to which it has this server's changes
         self._situations = dict[str, object]()  # by node: its alerts at the last complete exchange
+        self._scanned = dict[str, int]()  # by node: up to this revision, none of the later changes is for it
         self._refreshed_at = -inf
         self._lock = asyncio.Lock()
 
@@ -64,6 +65,9 @@ class EpisodeReplication:
         }
         for id, alert in self._context.controller.state.alerts.items() if situations else ():
             situations.get(split_node(id)[1], set()).add((id, alert.problem.occurrence, alert.taken_serial))
+        if nodes.members and nodes.members.seen and not nodes.members.cut_off_at:
+            self._episodes.recording.end_orphans(nodes.members.seen, self._context.clock.now().wall)
+            self._episodes.changed()
         due = [node for node in situations if situations[node] != self._situations.get(node) or self._has_news(node)]
         self._situations = dict(situations)
         errors = await self.synchronize(due)
@@ -73,7 +77,10 @@ class EpisodeReplication:
         log = self._episodes.log
         if node not in self._sent:
             return False
-        return any(map(self._link(node).carries, log.changed_after(self._sent[node])))
+        if any(map(self._link(node).carries, log.changed_after(self._scanned.get(node, self._sent[node])))):
+            return True
+        self._scanned[node] = log.marks.revision
+        return False
 
     async def synchronize(self, nodes: Collection[str]) -> dict[str, Error]:
         """Exchange with these nodes, and return the errors. One that is not Unavailable means an older version."""
@@ -101,6 +108,7 @@ class EpisodeReplication:
             try:
                 exchange = decode_response(node, response, EpisodeExchange)
                 self._sent[node] = exchange.received if exchange.received <= self._episodes.log.marks.revision else 0
+                self._scanned.pop(node, None)
                 self._accept(node, exchange)
             except Error as error:
                 errors[node] = error

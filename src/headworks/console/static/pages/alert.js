@@ -37,7 +37,7 @@ function trendPanel(view, alert, trends, episodes = []) {
 /** The pages on which the cause can be examined. */
 function related({ about, rule, key, kind, episode }) {
   const unit = rule ? null : about.match(/(?:^|:)([\w-]+\/[\w.@-]+)$/)?.[1];
-  return h("p", { class: "links" }, episode && h("a", { href: episodeLink({ id: episode }) }, "Timeline and notes"), key && h("a", { href: `#/devices?${new URLSearchParams({ filter: key })}` }, `Latest readings of ${key}`), unit && h("a", { href: linkTo(unit) }, `Open ${short(unit)}`),
+  return h("p", { class: "links" }, episode && h("a", { href: episodeLink({ id: episode }) }, "Timeline and notes"), rule && key && h("a", { href: `#/devices?${new URLSearchParams({ filter: key })}` }, `Latest readings of ${key}`), unit && h("a", { href: linkTo(unit) }, `Open ${short(unit)}`),
     kind === "node" && h("a", { href: "#/machines" }, "Machines"));
 }
 

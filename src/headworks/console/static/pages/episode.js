@@ -17,6 +17,8 @@ const DELAY_S_MIN = 2; // a shorter delay until the alarm is not worth a line
 /** @type {Record<string, string>} */
 const ENDINGS = {
   recovered: "Back to normal",
+  resolved: "Resolved",
+  superseded: "Ended, and another violation of the rule began",
   retired: "Ended, because the device was retired",
   "rule changed": "Ended, because the rule was changed",
   unknown: "Ended without a reported recovery",
