@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from math import inf
 
@@ -84,6 +84,12 @@ class AlertWatch:
         if _occurrences(alarms) != _occurrences(self.details.get(unit, {})):
             self.wake()
         self.details[unit] = alarms
+
+    def reported_alarms(self) -> Iterator[str]:
+        """The IDs of the alarms that rules list. A brief one is an episode a moment before it is an alert."""
+        for name, alarms in self.details.items():
+            if (unit := self._controller.state.unit(name)) and unit.stage and (rule := unit.stage.rule):
+                yield from (alarm_id(rule.name, key) for key in alarms)
 
     async def record_violations(self, source: RuleSource, violations: Sequence[Violation]) -> bool:
         """Store the violations of a rule as episodes, and return whether they are durable."""

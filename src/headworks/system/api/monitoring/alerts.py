@@ -117,7 +117,8 @@ async def alerts(context: ApiContext, http: Http) -> Alerts:
     subject = await original_id(context, local_id(context, http.query_params.get("about", "")))
     if is_all:
         context.alerts.episode_replication.refresh_soon()
-    ended = ended_alarms(log, {*stored, *(alert.about for alert in response.alerts)}, of_all_nodes=is_all)
+    current = {*stored, *context.alerts.reported_alarms(), *(alert.about for alert in response.alerts)}
+    ended = ended_alarms(log, current, of_all_nodes=is_all)
 
     def selection(shapes: list[AlertShape]) -> list[AlertShape]:
         return [alert for alert in shapes if subject in ("", alert.about)][:limit]
