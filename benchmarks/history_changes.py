@@ -16,13 +16,13 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from unittest.mock import patch
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
 import duckdb
 import machine
 import pyarrow.parquet as pq
+import pytest
 from history_data import DAY_MS, END_MS, GROUP_RECORDS_MAX, HOUR_MS, POSITIONS, TIME, merge
 
 from headworks.history.files.original_files import RECORDS_MAX
@@ -89,7 +89,8 @@ def write_unfinished_day(directory: Path, count: int) -> None:
         pq.write_table(table, directory / f"a-{number:09}.parquet", GROUP_RECORDS_MAX, compression="zstd")
         if (hours := 24 * first // count) > sorted_hours:
             sorted_hours = hours
-            with patch("time.time", return_value=(start_ms + hours * HOUR_MS) / 1000):
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(time, "time", lambda hours=hours: (start_ms + hours * HOUR_MS) / 1000)
                 merge(directory, keeps_newest=True)
 
 

@@ -142,6 +142,7 @@ class Driver:
         self._eventually(lambda: self._watcher.silent() + self._unresolved(), "alerts", attend=True)
         self._require(["shop/journal ran twice at once"] * world.settings.overlap_marker.exists())
         self._require(checker.repeated_runs(workloads.scheduled_runs(world)))
+        self._require(archives.wrong_readings(world))
         world.trace(f"  {archives.describe(world)}")
         counts = ", ".join(f"{name} {len(sender.acknowledged)}" for name, sender in self._senders.items())
         covered = {name: len(records) for name, records in self._covered.items() if records}

@@ -18,7 +18,7 @@ from random import Random
 from headworks.host.stage_workers import WORKER_ARGUMENT
 from support import disks
 from support.cli import Done
-from support.endurance import backups
+from support.endurance import archives, backups
 from support.endurance.configuration import EDGE, PROGRAMS, SERVER, TICK_S
 from support.endurance.world import World
 from support.fake_clock import DAY, HOUR, MINUTE, YEAR
@@ -298,4 +298,5 @@ ACTIONS = {
     "lose the machine for a while": Action(backups.lose_machine_for_a_while, not_during=AGAINST_BACKUPS),
     "weeks running": Action(weeks_running),
     "weeks off": Action(weeks_off, NODES),
+    "change the history": Action(archives.change_history, not_during=AGAINST_BACKUPS),
 }

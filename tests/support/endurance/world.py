@@ -55,6 +55,7 @@ class World:
     shop_releases: list[str] = field(default_factory=list)  # the last one is current
     deployments: int = 0
     has_grants: bool = False
+    loaded_readings: list[tuple[str, float]] = field(default_factory=list)
     passed_s: float = 0.0  # in addition to the real time
     disk_fills: int = 0
     near_future: float = 0.0  # the latest reading of a clock that was ahead by less than NEAR_S

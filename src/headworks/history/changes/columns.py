@@ -66,11 +66,11 @@ class ArchiveColumns:
             for field in schema:
                 variants[field.name.casefold()].append(field)
         for folded, fields in variants.items():
-            if (common := _common_type(fields)) is None:
+            if (united := _united_type(fields)) is None:
                 self.mixed.add(fields[0].name)
-                common = pa.string()
+                united = pa.string()
             is_small = all(FITS_DOUBLE in (field.metadata or {}) for field in fields)
-            self._fields[folded] = pa.field(fields[0].name, common, metadata=_SMALL if is_small else None)
+            self._fields[folded] = pa.field(fields[0].name, united, metadata=_SMALL if is_small else None)
 
     def retype(self, name: str, target: pa.DataType) -> None:
         """Give a column this type in all files."""
@@ -130,7 +130,7 @@ def _is_binary_number(kind: pa.DataType) -> bool:
     return bool(pa.types.is_integer(kind) or pa.types.is_floating(kind))
 
 
-def _common_type(fields: list[pa.Field]) -> pa.DataType | None:
+def _united_type(fields: list[pa.Field]) -> pa.DataType | None:
     """Old files do not record whether their integers fit a double, but `convert` checks that."""
     if all(field.type == fields[0].type for field in fields):
         return fields[0].type

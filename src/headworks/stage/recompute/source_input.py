@@ -100,6 +100,8 @@ class SourceInput:
         was_reloaded = any(start_ms <= oldest_ms < end_ms for start_ms, end_ms in history.journal.changed)
         complete_from_ms = 0 if was_reloaded and oldest_ms < expired_ms else expired_ms
         gaps = [Gap(complete_from_ms, expired_ms, "expired"), *history.gaps(range(NEVER_MS))]
+        deleted_from = [change.start_ms for change in history.journal.corrections if change.removed]
+        oldest_ms = min([oldest_ms, *deleted_from])  # their results are outdated, and no sign of missing input
         return InputCoverage(oldest_ms, complete_from_ms, 0, without(gaps, [(until_ms, NEVER_MS)]), until_ms)
 
     def _open_topic(self) -> InputCoverage:
