@@ -120,6 +120,7 @@ CASES = [
     ("off by over a minute", stage(f"{MQTT}, format: influx"), stage(f"{MQTT}, format: json")),
     ("a recompute reads the archive", stage("from: raw, to: 'parquet:archive/'"), stage(TABLE)),
     ("FIELD_text", stage("from: raw, to: 'parquet:archive/'"), stage(TABLE)),
+    ("one incident", "alerts: {to: 'apprise:${secret:pager}'}", service()),
     ("hw topic redrive", stage("from: raw, to: 'parquet:archive/'"), stage(TABLE)),
     ("3.5", query("select a / b as c from records"), query("select a // b as c, 'm/s' as unit from records")),
     ("3.5", query("${file:a.sql}"), query("select a from records /* not a/b */")),

@@ -79,6 +79,7 @@ def test_known_secrets_are_hidden_under_any_name(tmp_path: Path) -> None:
         (RULE % "when: c > 9, until: c < %s", "5", "8", "protection"),
         (RULE % "when: c > 9, for: %s", "1s", "1m", "protection"),
         (RULE % "silent_for: %s", "1m", "1h", "protection"),
+        ("topics: {t: {device_labels: [%s]}}", "line, site", "line", "protection"),
         ("topics: {%s}", "t: {}", "", "data"),
         (STAGE % "parquet:a/%s", "", "?retention=30d", "data"),
         (STAGE % "sqlite:a?table=t&retention=%s", "52w", "90d", "data"),

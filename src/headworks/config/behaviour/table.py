@@ -258,6 +258,11 @@ CHANGES = {  # by the release that made them
             units(lambda unit: has_end(unit, "from", lambda source: "subtree" in source.options)),
         ),
         BehaviourChange(
+            "pagers",
+            "PagerDuty and Opsgenie get one incident per alert. Resolve those that are open now by hand.",
+            platform_if(lambda platform: any(url.startswith("apprise:") for url in platform.alerts.to)),
+        ),
+        BehaviourChange(
             "redrives",
             "archives, queries and charts omit the copies that `hw topic redrive` appends for another reader.",
             units(affected.archives_topic),

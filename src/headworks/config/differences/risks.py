@@ -131,6 +131,7 @@ _RULES = (
           "protection", "needs fewer replicas"),
     _Rule(r"topics\.(?!.*\.settings\.).+\.replicas", lambda old, new: (new or 3) < (old or 3),
           "protection", "keeps fewer replicas"),
+    _Rule(rf"{_TOPIC}device_labels", _loses_items, "protection", "rules and routes can no longer select by a label"),
     _Rule(rf"{_TOPIC}schema", _is_unset, "protection", "records are no longer validated"),
     _Rule(r"alerts\.(routes[^.]*\.)?to", _loses_items, "protection", "a destination no longer receives alerts"),
     _Rule(r"alerts\.routes[^.]*\.(severity|rules)", _narrows_filter, "protection", "the route sends fewer alerts"),

@@ -18,6 +18,7 @@ from headworks.config.reading.value_parsers import size_text
 from headworks.connectors.device_lists import unpack
 from headworks.foundation.durations import duration_text
 from headworks.model.placement import NodeChoice
+from headworks.model.stages import ONLY_CHANGES
 from headworks.model.triggers import Trigger
 from headworks.names import short
 from headworks.streams.kafka.connection import ClusterConnection
@@ -209,6 +210,8 @@ def scalar_value(field: str, value: Any) -> Value:
         return Value(value, str(value).lower())
     if value == math.inf:
         return Value(value, "forever")
+    if (field, value) == ("device_interval_s", ONLY_CHANGES):
+        return Value(value, "changes")
     if field.endswith("_s"):
         return Value(value, duration_text(value) if value else "0")
     if "_bytes" in field:
