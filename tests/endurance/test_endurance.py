@@ -12,13 +12,13 @@ from support.sizes import seeds, size
 
 DAYS_MIN = 37  # ten seeds cover a year
 ONLY = [name.strip() for name in os.environ.get("ENDURANCE_ONLY", "").split(",") if name.strip()]
-SHORT = ("database outage", "kill", "power cut")  # one round of seed 0
+SHORT = ("database outage", "kill", "power cut")  # one round of seed 16
 
 
 @pytest.mark.timeout(1800)
 def test_a_short_seed_passes(tmp_path: Path) -> None:
     """The driver asserts the same invariants as for a full seed."""
-    run_seed(0, tmp_path, SHORT, ends_with_restore=False)
+    run_seed(16, tmp_path, SHORT, ends_with_restore=False)
 
 
 @pytest.mark.alone

@@ -59,7 +59,7 @@ class Archived:
 class Run:
     def __init__(self, plant, seed):
         self.plant, self.chance = plant, random.Random(seed)
-        self.model, self.saved = Archived(), None
+        self.model, self.saved, self.was_restored = Archived(), None, False
         self.log, self.log_start, self.minute = [], 0, 2 * DAY
         self.arrive()
         plant.stage(TABLE, "select n + 0.25 as n from records")
@@ -120,7 +120,7 @@ class Run:
             self.plant.stop_archive()
         shutil.rmtree("archive")
         os.rename("saved", "archive")
-        self.model, self.saved = self.saved, None
+        self.model, self.saved, self.was_restored = self.saved, None, True
 
     def load(self):
         self.archive()
@@ -206,7 +206,11 @@ class Run:
     def recompute(self):
         catch_up(self.plant.live["first"])
         start = FIRST + 3 * DAY if self.model.expired_ms else FIRST
-        outcome = self.plant.recompute(start, force=True)
+        try:
+            outcome = self.plant.recompute(start, force=True)
+        except Refused as error:  # the table has results of older rows that the history has lost
+            assert "complete only from" in error.message and (self.model.lost or self.was_restored)
+            return
         if any(row.time >= at(start) for row in self.model.lost):
             assert any("gap" in doubt for doubt in outcome.doubts)
         expected = sorted((row.time, row.n + 0.25) for row in self.expected().elements())
@@ -234,6 +238,13 @@ class Run:
         for row in self.unexpired(model.lost):
             assert snapshot.warning and any(gap.start_ms <= row.time < gap.end_ms for gap in gaps)
         assert model.lost or not (gaps or snapshot.warning)
+
+
+def test_a_recompute_removes_the_results_of_the_oldest_rows_after_their_deletion(plant):
+    run = Run(plant, 0)
+    run.commit(Delete(RowSelection(range(run.log[-1].time))))
+    plant.recompute(FIRST, force=True)
+    assert execute(TABLE, "select count(*) from results") == [(1,)]
 
 
 WEIGHTS = {
