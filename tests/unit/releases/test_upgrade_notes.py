@@ -69,7 +69,8 @@ def test_a_note_names_only_the_affected_units(platform: PlatformSpec, subject: s
 def test_only_changes_after_the_running_version_are_reported(platform: PlatformSpec) -> None:
     assert notes_for(platform, "") == notes_for(platform, "0.1.0") == notes_for(platform, "0.2.0+2") != []
     assert notes_for(platform, "0.5.0") == notes_for(platform, "0.10.0") == []
-    assert {line.split("since ")[1][:5] for line in notes_for(platform, "0.3.0")[1:]} == {"0.4.0", "0.5.0"}
+    corrections = [line for line in notes_for(platform, "0.3.0")[1:] if "with `version: 2`" not in line]
+    assert {line.split("since ")[1][:5] for line in corrections} == {"0.4.0", "0.5.0"}
     assert notes_for(PlatformSpec("empty", {}), "0.2.0") == []
 
 
@@ -89,7 +90,7 @@ def test_each_reported_change_is_in_the_upgrade_notes(release: str) -> None:
 
 def test_a_better_default_is_offered_only_to_units_that_lack_it(tmp_path: Path) -> None:
     text = PLATFORM.replace("2 * v", "v / 2").replace(", fields: {time: time}", "")
-    (note,) = notes_for(loaded_from(tmp_path, text).spec, "0.4.0")[1:]
+    (note,) = [line for line in notes_for(loaded_from(tmp_path, text).spec, "0.4.0") if "remainder" in line]
     assert note.startswith("  local: unchanged, but with `version: 2`, `/` keeps the remainder")
     assert notes_for(loaded_from(tmp_path, text.replace("version: 1", "version: 2")).spec, "0.4.0") == []
 
