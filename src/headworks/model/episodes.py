@@ -6,6 +6,7 @@ Read next: `core/episodes/log.py`.
 
 from __future__ import annotations
 
+from math import inf
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -89,9 +90,9 @@ class Episode(Struct, frozen=True, omit_defaults=True, gc=False):
         return self.needs_ack and not self.taken_by
 
     def overlaps(self, since: float, until: float) -> bool:
-        """Whether it was open or was raised in a period. The two differ for a backlog, or a slow device clock."""
+        """Whether it was open in a period. One without an end also has the news from a backlog or a slow clock."""
         was_open = self.since_at <= until and (self.resolved_at is None or self.resolved_at >= since)
-        return was_open or since <= self.raised_at <= until
+        return was_open or (until == inf and since <= self.raised_at)
 
     def merged(self, other: Episode) -> Episode:
         """Combine it with another node's copy. That one may be redacted, so it loses ties."""

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import csv
 import os
+import shutil
 import signal
 
 from headworks.client import Client
+from headworks.home import Layout
 from support.cli import Site, site
 from support.receivers import http_server
 from support.stages import produce
@@ -207,3 +209,28 @@ def test_a_new_violation_needs_a_new_acknowledgement_and_its_episode_is_backed_u
         rows = list(csv.DictReader(restored.hw("alert", "history", "=tank", "--csv").good().out.splitlines()))
         assert [(row["device"], row["peak"]) for row in rows] == [("'=tank", "120.0"), ("'=tank", "97.0")]
         assert "on my way" in rows[1]["notes"] and "new valve" in rows[1]["notes"]
+
+
+def test_the_history_is_imported_from_events_and_an_unwritable_journal_is_reported():
+    with http_server() as chat, site() as here:
+        here.up(CONFIG.replace("URL", chat.url))
+        send(here, {"old": 95})
+        wait_for(lambda: alarms(here), "the alarm")
+        here.hw("alert", "ack", "rule:hot:old", "--note", "removed").good()
+        here.hw("alert", "retire", "old").good()
+        wait_for(lambda: not alarms(here), "the retirement")
+        here.hw("debug", "system", "hold").good()
+        shutil.rmtree(journal := here.home / Layout.EPISODES)  # as in a home of 0.4.0
+        journal.symlink_to("missing")
+        here.hw("debug", "system", "release").good()
+        send(here, {"new": 99})
+        for id in ("rule:hot:new", "faults:history:episodes"):
+            wait_for(lambda id=id: ("AlertRaised", id) in chat.alerts(), id)
+        journal.unlink()
+        wait_for(lambda: ("AlertSolved", "faults:history:episodes") in chat.alerts(), "the repair")
+        here.hw("debug", "system", "restart").good()
+        episodes = here.hw("alert", "history", "rule:*", "--json").json["episodes"]
+        assert [(item["key"], item["peak"], item["note"]) for item in episodes] == [
+            ("new", 99, ""),
+            ("old", None, "removed"),
+        ]

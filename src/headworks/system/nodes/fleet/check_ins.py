@@ -97,7 +97,7 @@ class CheckIns:
             units = state.spec.units.values() if state.spec is not None else ()
             copies = tuple(sorted(set(unit_copies(units, self._node.name)))[:COPIES_MAX])
             digest = offer_digest(offer(state, self._node.name, is_server=not self._node.edge))
-            summary = ({condition.id for condition in conditions}, notifies, copies, digest)
+            summary = ({condition.id: condition.occurrence for condition in conditions}, notifies, copies, digest)
             interval_s = IDLE_S if backlog == sent_backlog else 0.0 if sent_backlog is None else CHANGED_S
             interval_s = interval_s if summary == sent_summary else min(interval_s, CONDITIONS_S)
             self._skew.update(self._node.members)
