@@ -21,7 +21,7 @@ from headworks.names import short, unit_of
 
 LISTED_MAX = 20  # per stage
 GROUPED_MAX = 2000
-OUTAGE_PREFIXES = ("", "stage", "stage-warning")  # of the IDs that can explain a stage's outage
+OUTAGE_PREFIXES = ("", "hung", "stage", "stage-warning")  # of the IDs that can explain a stage's outage
 
 
 def device_conditions(table: DeviceTable, alerts: Mapping[str, Alert]) -> Iterator[Condition]:
@@ -48,7 +48,7 @@ def with_devices(table: DeviceTable, conditions: Iterable[Condition]) -> Iterato
         prefix, _, subject = condition.id.rpartition(":")
         name = unit_of(subject)
         stage = table.stages.get(name) if prefix in OUTAGE_PREFIXES else None
-        if stage is not None and table.outage(name):
+        if stage is not None and (prefix == "hung" or table.outage(name)):
             yield _naming(condition, stage, stage.device_keys())
         elif stage is not None and prefix == "stage-warning" and not stage.status.is_list:
             yield _naming(condition, stage, stage.status.faults)

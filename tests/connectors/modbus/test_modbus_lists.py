@@ -78,7 +78,7 @@ def test_a_dead_gateway_is_never_blamed_on_its_devices() -> None:
 
         with closing(Poller(rows, "every=50ms&timeout=1s")) as poller:
             gateway = f"127.0.0.1:{fleet.ports[0]}"
-            fleet.garbage[0] = bytes(20)
+            fleet.garbage[0] = bytes(10_000)
             poller.until(lambda: causes() == {gateway})
             fleet.garbage.clear()
             poller.until(lambda: not causes() and not poller.source.status().faults)

@@ -25,7 +25,7 @@ PUMPS = """
 stages:
   pumps: {from: "modbus://*/1?every=500ms&timeout=10s", hosts: "csv:pumps.csv", fields: {bar: holding 0 uint16}, to: a}
 """
-GARBAGE = bytes(20)  # fails a poll without a timeout
+GARBAGE = bytes(10_000)  # too long, which fails a poll without a timeout
 PUMP = "device:main/pumps:pump-"
 
 

@@ -175,6 +175,8 @@ def test_a_frozen_or_stopped_stage_disconnects_its_devices_and_values(tmp_path: 
     plant.poll()
     values = [Value("p1.bar", 3, 0, "good", by, 1) for by in (STAGE, "main/program")]
     assert [value.state for value in plant.table.with_states(values)] == ["good", msgspec.UNSET]
+    (hung,) = with_devices(plant.table, [Condition(f"hung:{STAGE}", "suspended")])
+    assert hung.text == "suspended; affects p0, p1, p2"
     plant.now_s += 26
     assert {device.reason for device in plant.devices()} == {"the stage is not responding"} and not plant.failures()
     plant.poll()

@@ -37,6 +37,7 @@ from headworks.core.health.process_failures import (
     is_unit,
     process_condition,
 )
+from headworks.devices.conditions import with_devices
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
 from headworks.home import Layout
@@ -69,6 +70,7 @@ class ProcessWatch:
     def __init__(self, context: SystemContext) -> None:
         self._home, self._controller, self._clock = Path(context.home), context.controller, context.clock
         self._connection = context.boot_connection
+        self._devices = context.unit_data.devices
         self._failures, self._saved = ProcessFailures(), b""
         self._scan, self._suspended = SuspensionScan(), list[Suspended]()
         self._boot_pid = self._boot_misses = 0
@@ -206,7 +208,7 @@ class ProcessWatch:
             for condition in conditions
             if all(map(state.unit, condition.affects))
         )
-        self._controller.conditions.set("processes", listed)
+        self._controller.conditions.set("processes", with_devices(self._devices, listed))
 
     async def _load(self) -> None:
         """Continue the series of the previous system process. A new platform start ends them."""
