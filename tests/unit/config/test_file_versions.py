@@ -109,12 +109,13 @@ def test_a_new_version_restarts_and_names_only_the_affected_units(
     old, new = platform(tmp_path, old_version), platform(tmp_path, new_version)
     planned, reason = plan(old, new), f"version: {old_version} → {new_version}"
     steps = {change.unit: (change.step, change.why) for change in planned.changes if change.step != "none"}
-    assert steps == dict.fromkeys(["main/rate", "main/alert-scrap"], ("restart", (reason,)))
+    assert steps == dict.fromkeys(["main/rate", "main/alert-scrap", "main/alert-many"], ("restart", (reason,)))
     assert {name for name, unit in new.units.items() if run_digest(unit) != run_digest(old.units[name])} == set(steps)
     (setting,) = plan_response(planned)["settings"]
     effects = {effect["area"]: effect["units"] for effect in setting["effects"]}
+    assert effects.pop("alarms") == ["alert-many", "alert-scrap"]
     assert effects == {"division": ["alert-scrap", "rate", "topic energy"], "plans": []}
-    heading, version, division, _ = plan_lines(planned, Display(0, None, False, False))[-4:]
+    heading, version, _, division, _ = plan_lines(planned, Display(0, None, False, False))[-5:]
     assert (heading, version) == ("CHANGED BEHAVIOUR", f"  {reason}")
     assert division.startswith("    alert-scrap, rate, topic energy: ") and quotient in division
 
@@ -131,7 +132,10 @@ def test_the_plan_reports_the_version_of_an_included_app(tmp_path: Path) -> None
         specs.append(platform(tmp_path, 1, "include: app.yaml"))
     (setting,) = plan(*specs).settings
     assert str(setting) == "apps.shop.version: 1 → 2"
-    assert [effect.units for effect in setting.effects or ()] == [["shop/alert-scrap", "shop/rate", "topic energy"]]
+    assert [effect.units for effect in setting.effects or ()] == [
+        ["shop/alert-many", "shop/alert-scrap"],
+        ["shop/alert-scrap", "shop/rate", "topic energy"],
+    ]
 
 
 def test_a_new_platform_has_no_change_of_version(tmp_path: Path) -> None:

@@ -185,7 +185,7 @@ def test_a_rule_on_a_derived_topic_selects_by_the_columns_of_a_list(tmp_path):
     text = """
 platform: p
 stages:
-  poll: {from: 'modbus://*', fields: {c: holding 0}, hosts: 'csv:pumps.csv', to: raw}
+  poll: {from: 'modbus://*', fields: {c: holding 0 int16}, hosts: 'csv:pumps.csv', to: raw}
   trim: {from: raw, sql: select c from records, to: readings}
 alerts: {rules: {r: {topic: readings, when: c > 90, labels: line=2}}}
 """

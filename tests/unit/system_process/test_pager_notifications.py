@@ -62,6 +62,13 @@ def test_a_recovery_resolves_only_its_pagerduty_incident(sender, pager, group):
     assert first["links"] == [{"href": "https://plant.example/#/alerts/rule%3Ahot%3Aa%40box"}]
 
 
+def test_a_further_violation_opens_a_new_incident(sender, pager):
+    again = Notice("AlertRepeated", notice("a").alert.retold(2), "violated again", 2)
+    events = deliver(sender, pager, [notice("a"), again])
+    assert [event["event_action"] for event in events] == ["trigger", "resolve", "trigger"]
+    assert len({event["dedup_key"] for event in events}) == 1
+
+
 def test_opsgenie_gets_info_alarms_and_closes_by_alias(sender, pager):
     key = "<b>" + "ü" * 900
     opened, _ = deliver(
