@@ -15,7 +15,7 @@ from headworks.model.alerts import Alert, Occurrence, Problem
 from headworks.model.episodes import NOTES_MAX, Episode, EpisodeNote, Notified
 from headworks.model.notifications import Notice
 from headworks.streams.log.journal import Journal
-from headworks.streams.log.segment import size_of
+from headworks.streams.log.segment import base_offsets, size_of
 from headworks.system.journals import episodes as journals
 from headworks.system.journals.episodes import EpisodeJournal
 
@@ -57,6 +57,13 @@ def test_chatter_is_deleted_before_other_open_or_annotated_episodes():
     assert len(list(log.of("rule:hot:p"))) == 89 and len(log.awaiting("rule:hot:p")) == 86
 
 
+def test_without_chatter_the_oldest_episodes_are_deleted():
+    log = log_of(*(episode(number, f"pair{number // 2}-") for number in range(101)))
+    log.marks.pruned_at, log.unsaved = 50.0, set()
+    assert log.prune(100) and [item.serial for item in log.episodes.values()] == list(range(11, 101))
+    assert (log.marks.pruned_at, log.unsaved) == (50.0, set())
+
+
 def test_notes_are_limited_and_outlast_a_withdrawn_acknowledgement():
     log = log_of(episode(1, needs_ack=True))
     withdrawn = log.acknowledge(log.acknowledge(log.episodes["p1"], "ann", "valve", 5.0), "", "", 6.0)
@@ -88,7 +95,17 @@ def test_a_compaction_loses_nothing_even_if_it_fails(tmp_path, monkeypatch):
     journal.close()
     loaded = EpisodeJournal(tmp_path).load()
     assert (list(loaded.episodes.items()), loaded.marks) == (list(log.episodes.items()), log.marks)
+    assert len(base_offsets(tmp_path)) == 1
     assert size_of(tmp_path) < before / 2 and not journal.needs_compaction(10)
+
+
+def test_a_write_may_exceed_a_segment(tmp_path, monkeypatch):
+    monkeypatch.setattr(journals, "BATCH_BYTES", 1000)
+    monkeypatch.setattr(journals, "KEEP", replace(journals.KEEP, segment_bytes_max=4096))
+    log, journal = log_of(*map(episode, range(100))), EpisodeJournal(tmp_path)
+    journal.append(list(log.episodes.values()), log.marks, 1.0)
+    journal.close()
+    assert len(base_offsets(tmp_path)) > 1 and EpisodeJournal(tmp_path).load().episodes == log.episodes
 
 
 def test_concurrent_changes_merge_and_a_replaced_node_gets_its_history_back(monkeypatch):

@@ -227,10 +227,12 @@ def unreachable_nodes(context: ApiContext, errors: Mapping[str, Error]) -> list[
     return [Unreachable(node, error.message, context.nodes.peers.is_edge(node)) for node, error in errors.items()]
 
 
-def alert_for(state: State, name: str) -> AlertShape | None:
+async def alert_for(context: ApiContext, name: str) -> AlertShape | None:
     """Return the alert for an instance's unit, if there is one."""
-    alert = state.alerts.get(unit_of(name))
-    return shape(alert) if alert is not None else None
+    if (alert := context.controller.state.alerts.get(unit_of(name))) is None:
+        return None
+    await context.alerts.episodes.loaded.wait()
+    return _with_episode(shape(alert), alert, context.alerts.episodes.log)
 
 
 def _current_shapes(context: ApiContext, stored: Iterable[Alert]) -> list[AlertShape]:

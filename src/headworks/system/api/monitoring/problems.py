@@ -130,7 +130,10 @@ async def problems(context: ApiContext, http: Http) -> Problems:
     snapshot, conditions = await context.survey.inspect()
     unmet = unmet_names(conditions)
     causes = await asyncio.to_thread(_causes, snapshot, unmet[:EXAMINED_MAX])
-    listed = [_problem(snapshot, names, waiting) for names, waiting in list(causes.values())[:PROBLEMS_MAX]]
+    listed = [
+        _problem(snapshot, names, waiting, await alert_for(context, names[0]))
+        for names, waiting in list(causes.values())[:PROBLEMS_MAX]
+    ]
     for number, problem in enumerate(listed[:EXPLAINED_MAX]):
         run = explanations.diagnostic_run(snapshot, problem.instance)
         if run and (output := await run_output(http, context.home, run)):
@@ -166,7 +169,7 @@ def _causes(snapshot: Snapshot, unmet: list[str]) -> dict[str, tuple[list[str], 
     return dict(sorted(by_unit.items(), key=lambda entry: (not entry[1][1], entry[0])))
 
 
-def _problem(snapshot: Snapshot, names: list[str], waiting: list[str]) -> Problem:
+def _problem(snapshot: Snapshot, names: list[str], waiting: list[str], alert: AlertShape | None) -> Problem:
     instances = snapshot.state.instances
     shape = unit_shape(snapshot, instances[names[0]])
     return Problem(
@@ -186,7 +189,7 @@ def _problem(snapshot: Snapshot, names: list[str], waiting: list[str]) -> Proble
             for name in waiting[:WAITING_MAX]
         ],
         waiting_count=len(waiting),
-        alert=alert_for(snapshot.state, names[0]),
+        alert=alert,
     )
 
 

@@ -108,7 +108,7 @@ async def why(context: ApiContext, http: Http) -> Why:
         output=output,
         topics_trouble=outage,
         cause=cause,
-        alert=alert_for(snapshot.state, name),
+        alert=await alert_for(context, name),
         faults=faults_among(conditions),
         conditions=conditions,
         shared_store=context.nodes.store_error() or "",
