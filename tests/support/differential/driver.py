@@ -21,7 +21,7 @@ import msgspec
 import headworks
 from headworks.errors import Refused
 from headworks.model import stages
-from headworks.model.positions import Position
+from headworks.stage.interface import Position  # where the released versions have it
 from headworks.streams.log.record_batch import Record
 
 TIME_MS = 1_800_000_000_000

@@ -99,7 +99,7 @@ def get(cli: CliContext, names: tuple[str, ...]) -> None:
 @output_options
 @click.pass_obj
 def devices(cli: CliContext, patterns: tuple[str, ...], labels: tuple[str, ...], state: str | None) -> None:
-    """List the devices of all nodes, with their states, labels and readings.
+    """List the devices, with their states, labels and readings.
 
     PATTERNS are keys or glob patterns such as `pump-*`.
     """

@@ -50,7 +50,7 @@ class NewNote(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     "GET",
     "/v1/episodes",
     role="viewer",
-    query=("topic", "field", "key", "redacted"),
+    query=("topic", "field", "key*", "redacted"),
     numbers=("since", "until", "limit"),
 )
 async def topic_episodes(context: ApiContext, http: Http) -> TopicEpisodes:
