@@ -95,6 +95,28 @@ def test_time_formats(text, definition):
 
 
 @pytest.mark.parametrize(
+    ("text", "pattern"),
+    [("2026030201", "%Y%m%d%H"), ("202603020100", "%Y%m%d%H%M"), ("20260302010000", "%Y%m%d%H%M%S")],
+)
+def test_the_digits_of_a_date_are_not_read_as_a_unix_time(text, pattern):
+    for content in (f"time;v\n{text};1\n", parquet(time=[int(text)], v=[1])):
+        with pytest.raises(Refused, match="a date or a Unix time") as refusal:
+            read(content, key="a")
+        assert f"format={pattern}'" in refusal.value.hint
+        assert read(content, key="a", fields=(f"time=time format={pattern}",)) == [("a", T_MS, "v", 1)]
+
+
+@pytest.mark.parametrize("options", [{"only": ("q=good",), "signals": "{key}.{field}"}, {"signals": "{key}/{field}"}])
+def test_a_filter_that_matches_nothing_is_refused(options):
+    header = "time,tag,value,q\n"
+    content = f"{header}{T},a.v,1,Good\n"
+    with pytest.raises(Refused, match="no reading matches"):
+        read(content, signal_column="tag", **options)
+    assert read(header, signal_column="tag", **options) == []
+    assert read(content, signal_column="tag", signals="{key}.{field}", period=range(T_MS)) == []
+
+
+@pytest.mark.parametrize(
     ("texts", "options", "expected"),
     [
         (["1.234", "1.234,5", "unavailable"], {}, [1234, 1234.5]),
@@ -125,7 +147,7 @@ def test_values(texts, options, expected):
         ("2026-03-29 02:30;1", "does not exist"),
         ("2026-10-25 02:30;1", "occurs twice"),
         ("46083.5;1", "not a plausible"),
-        (";1", "not a valid time"),
+        (";1", "has no time"),
     ],
 )
 def test_a_doubtful_row_rejects_the_file(monkeypatch, chunk, rows, reason):

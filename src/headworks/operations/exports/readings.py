@@ -18,6 +18,7 @@ from headworks.connectors.fields import FieldRule, parse_rule
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
+from headworks.history.changes.workspace import SQL_TIME
 from headworks.history.files.parquet_columns import TIME
 from headworks.history.files.row_groups import is_within
 from headworks.model.device_values import example
@@ -38,6 +39,7 @@ class Exports:
         self._files, self._options, self._zone, self._progress = files, options, zone, progress
         self._rules = _parsed_rules(options.csv.fields)
         self.warnings = list[str]()
+        self._rows = self._readings = 0
 
     def read(self, stored: pa.Schema) -> Iterator[pa.Table]:
         """`stored` has the columns of the history. Raises Refused."""
@@ -49,6 +51,16 @@ class Exports:
                 raise Refused(message, hint=escape_controls(error.hint)) from error
             except (pa.ArrowException, OSError, UnicodeError) as error:
                 raise Refused(escape_controls(f"cannot load {file.name}: {str(error).strip()[:300]}")) from error
+        self._check_selection()
+
+    def _check_selection(self) -> None:
+        """A misspelt filter must not pass for a repeated load. A time range may well be empty."""
+        options = self._options
+        filters = [name for name, value in (("--only", options.only), ("--signals", options.signals)) if value]
+        has_range = options.period.start > SQL_TIME.start or options.period.stop < SQL_TIME.stop
+        if filters and self._rows and not self._readings and not has_range:
+            message = f"cannot load the files: no reading matches {' and '.join(filters)}"
+            raise Refused(message, hint="check the spelling, including upper and lower case")
 
     def _read(self, file: IO[bytes], stored: pa.Schema) -> Iterator[pa.Table]:
         name = file.name
@@ -61,8 +73,10 @@ class Exports:
             export = _Export(cells, self._options, self._rules, stored, self._zone)
             for table in cells:
                 self._progress(f"reading {name} ({cells.progress:.0%})")
+                self._rows += len(table)
                 yield from export.readings(table)
             yield from export.finish()
+        self._readings += export.count
         self.warnings += [f"{name}: {warning}" for warning in (cells.warning, *export.warnings()) if warning]
 
 
@@ -82,7 +96,7 @@ def _parsed_rules(entries: Sequence[str]) -> dict[str, FieldRule]:
 
 
 class _Export:
-    """The state of reading one file."""
+    """The state of reading one file. `count` is the number of its readings so far."""
 
     def __init__(
         self,
@@ -104,7 +118,7 @@ class _Export:
         self._field_names = set[str]()
         self._order, self._last_ms = RowOrder(), pa.array([], pa.int64())
         self._repeated, self._repeated_cells = list[RepeatedTime](), list[pa.Table]()
-        self._count = self._skipped_rows = 0
+        self.count = self._skipped_rows = 0
 
     def readings(self, cells: pa.Table) -> Iterator[pa.Table]:
         if not len(cells := self._shape.selected(cells)):
@@ -156,7 +170,7 @@ class _Export:
             yield f"ignored {', '.join(map(example, skipped[:5]))}" + (" and more" if skipped[5:] else "")
         if self._skipped_rows:
             yield f"skipped {pluralize(self._skipped_rows, 'row')} of the repeated hour"
-        if not self._count:
+        if not self.count:
             yield "it has no readings that match the options"
 
     def _tables(self, cells: pa.Table, times_ms: pa.Array) -> Iterator[pa.Table]:
@@ -180,7 +194,7 @@ class _Export:
         if fields:
             has_value = reduce(pc.or_, (values.is_valid() for values in fields.values()))
             rows = pa.table({"key": frame.keys, "time": frame.times_ms.cast(TIME), **fields})
-            self._count += has_value.true_count
+            self.count += has_value.true_count
             yield rows.filter(has_value) if has_value.false_count else rows
 
     def _readers_of(self, name: str) -> list[FieldReader]:

@@ -5,6 +5,7 @@ Arrow and DuckDB parse the usual formats, and Python the rest. A local time that
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
@@ -24,6 +25,7 @@ CACHED_DAYS_MAX = 40_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MS = timedelta(milliseconds=1)
 _FORMAT_HINT = """declare the format, as in --field 'time=Date format="%d.%m.%Y %H:%M"'"""
+_DIGITS_OF_DATE = r"^(19[7-9]\d|20\d\d)(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])([01]\d|2[0-4])([0-5]\d){0,2}(\.\d*)?$"
 Instants = tuple[pa.Array, pa.Array]  # in milliseconds; equal except in a repeated hour
 
 
@@ -37,7 +39,7 @@ class TimeParser:
     def instants(self, cells: pa.Array) -> Instants:
         """Raises Refused."""
         if cells.null_count:
-            raise Refused("a row has no time")
+            raise _no_time()
         encoded = cells.dictionary_encode()  # many devices share each time
         first, second = self._distinct_instants(encoded.dictionary)
         return first.take(encoded.indices), second.take(encoded.indices)
@@ -47,10 +49,23 @@ class TimeParser:
             cells = cells.cast(pa.timestamp("ms"))
         if not pa.types.is_timestamp(cells.type):
             texts = pc.utf8_trim_whitespace(cells.cast(pa.string()))
+            self._check_texts(texts)
             if (cells := self._timestamps(texts)) is None:
                 return _as_arrays(list(map(self._parsed, texts.to_pylist())))
         times_ms = cells.cast(pa.timestamp("ms", cells.type.tz), safe=False).cast(pa.int64())
         return (times_ms, times_ms) if cells.type.tz else self._localized(times_ms)
+
+    def _check_texts(self, texts: pa.Array) -> None:
+        """As a Unix time, 202603020800 would be in 1976."""
+        if pc.equal(texts, "").true_count:
+            raise _no_time()
+        first = texts[0].as_py()
+        if self._pattern or not re.match(_DIGITS_OF_DATE, first):
+            return
+        if not pc.match_substring_regex(texts, _DIGITS_OF_DATE).false_count:
+            pattern = "%Y%m%d%H%M%S"[: len(first.partition(".")[0]) - 2]
+            hint = f"declare the format, as in --field 'time=Date format={pattern}', or a unit such as format=ms"
+            raise Refused(f"{example(first)} could be a date or a Unix time", hint=hint)
 
     def _timestamps(self, texts: pa.Array) -> pa.Array | None:
         if self._pattern and self._pattern not in UNITS_PER_S:
@@ -124,6 +139,10 @@ class TimeParser:
 
 def _as_arrays(pairs: list[tuple[int, int]]) -> Instants:
     return pa.array([first for first, _ in pairs], pa.int64()), pa.array([second for _, second in pairs], pa.int64())
+
+
+def _no_time() -> Refused:
+    return Refused("a row has no time", hint="omit a row of units with --data-line, or a footer with --last-line")
 
 
 def _skipped_time(error: ValueError) -> Refused:
