@@ -45,6 +45,8 @@ def required_archive(home: Path, platform: PlatformSpec, topic: str) -> ParquetA
     """`archive_of_topic`, which raises NotFound."""
     if (archive := archive_of_topic(home, platform, topic)) is None:
         hint = f'add a stage on this node that copies the topic unchanged: {{from: {topic}, to: "parquet:archive/"}}'
+        if archived := sorted(topic_archives(platform.units.values())):
+            hint = f"the archived topics are {', '.join(archived)[:500]}; for another, {hint}"
         raise NotFound(f"cannot find an archive of the topic {topic}", hint=hint)
     return archive
 

@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 from contextlib import closing
+from datetime import UTC, datetime
 from decimal import Decimal
 
 import pyarrow as pa
@@ -176,6 +177,27 @@ def test_deduplication_keeps_one_copy_and_rows_that_differ(history):
     history.check(*rows * 3)
 
 
+def test_copies_of_a_reading_may_differ_in_their_arrival_time(history):
+    history.load(row("a", 1, v=1, arrival_time=datetime.fromtimestamp(at(2) / 1000, UTC)))
+    history.archive(*(row(key, 1, v=1, arrival_time=f"2026-01-0{day}T00:00:00Z") for day, key in enumerate("aab", 1)))
+    assert history.change(Deduplicate(EVERYTHING)).correction.removed == 2
+    assert history.change(Update(keys("b"), {"key": "'a'"})).skipped == 1
+    assert len(history.rows()) == 1
+
+
+def test_a_conflict_is_reported_in_the_zone_of_the_platform(history):
+    history.load(row("a", 1, v=1), row("b", 1, v=2))
+    with pytest.raises(Refused, match=r"`v` of 'a' at \S+ \S+\+09 is 1 in the history"):
+        history.change(Update(keys("b"), {"key": "'a'"}), zone="Asia/Tokyo")
+
+
+def test_an_undo_names_the_later_retype_as_its_obstacle(history):
+    history.load(row("a", 1, v=1.5))
+    history.change(Retype({"v": "int"}))
+    with pytest.raises(Refused, match="have changed since"):
+        history.undo(1)
+
+
 def test_a_retype_repairs_a_column_that_became_a_string(history):
     history.archive(row("a", 1, t=9.5), row("b", 1, t=1))
     history.archive(row("a", 2, t="OVER"), row("a", 3, t=100), row("a", 3.5, t=2.5))
@@ -273,6 +295,7 @@ def test_a_file_that_arrives_during_a_change_gets_the_new_columns(history):
         (Delete(RowSelection(where="exists (from read_csv('rows.csv'))")), "one row"),
         (Update(EVERYTHING, {"vv": "1"}), "no column 'vv'"),
         (Update(EVERYTHING, {"v": "'high'"}), "high"),
+        (Update(EVERYTHING, {"v": "v / (v - 1)"}), "would be inf"),
         (Update(EVERYTHING, {"key": "null"}), "key is null"),
         (Update(EVERYTHING, {"time": "null"}), "no time"),
         (Update(EVERYTHING, {"v": "unnest([2, 3])"}), "one row"),

@@ -51,7 +51,7 @@ def history(cli: CliContext, name: str) -> None:
 @click.option("--where", metavar="CONDITION", help="Only the rows that meet a condition in DuckDB's SQL.")
 @click.option("--delete", is_flag=True, help="Delete the rows.")
 @click.option("--set", "assignments", multiple=True, metavar="COLUMN=EXPRESSION", help="Change values. Repeatable.")
-@click.option("--deduplicate", is_flag=True, help="Delete exact copies of other rows.")
+@click.option("--deduplicate", is_flag=True, help="Delete repeated copies of readings.")
 @click.option("--retype", "types", multiple=True, metavar="COLUMN=TYPE", help="Change a field's type. Repeatable.")
 @click.option("--undo", type=click.IntRange(min=1), metavar="NUMBER", help="Revert a load or correction.")
 @click.option("--replace", is_flag=True, help="With a new key or time, overwrite the values that are there.")

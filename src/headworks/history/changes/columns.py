@@ -14,6 +14,7 @@ from contextlib import suppress
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from headworks.connectors.fields import ARRIVAL
 from headworks.errors import Refused
 from headworks.history.changes.database import RowDatabase
 from headworks.history.files.parquet_columns import FITS_DOUBLE, TIME, arrow_type_of, exact_type, field_type_of
@@ -119,6 +120,15 @@ class ArchiveColumns:
         if (converted := _exactly(values, field.type)) is None:
             raise _misfit(field, values)
         return converted
+
+
+def reading_fields(schema: pa.Schema) -> list[str]:
+    """The columns that two deliveries of one reading have in common, besides `key` and `time`."""
+
+    def describes_delivery(field: pa.Field) -> bool:
+        return bool(field.name == "headers" or (field.name == ARRIVAL and pa.types.is_timestamp(field.type)))
+
+    return [field.name for field in schema if field.name not in ("key", "time") and not describes_delivery(field)]
 
 
 def is_number(kind: pa.DataType) -> bool:

@@ -10,8 +10,9 @@ import pyarrow as pa
 
 from headworks.connectors.fields import field_type
 from headworks.errors import Refused
+from headworks.history.changes.columns import reading_fields
 from headworks.history.changes.database import expression, identifier
-from headworks.history.changes.reconciling import RANK, Reconciler
+from headworks.history.changes.reconciling import RANK, Reconciler, describe_cell
 from headworks.history.changes.workspace import ROW, SQL_TIME, Workspace
 from headworks.history.files.journal import Action
 from headworks.history.files.parquet_columns import PRECISION_MAX, arrow_type_of
@@ -74,13 +75,13 @@ class Delete(_SelectingEdit):
 
 
 class Deduplicate(_SelectingEdit):
-    """Keeps the first of the rows that are equal in key, time and all fields."""
+    """Keeps the first of the rows that are equal in key, time and all fields, however they arrived."""
 
     action: Action = "deduplicate"
 
     def compute(self, workspace: Workspace) -> None:
         """See `Edit`."""
-        compared = ", ".join(identifier(name) for name in workspace.columns.before.names if name != "headers")
+        compared = ", ".join(map(identifier, ["key", "time", *reading_fields(workspace.columns.before)]))
         is_copy = f"row_number() over (partition by {compared} order by {ROW}) > 1"
         for _ in self._selection.days(workspace):
             workspace.remove(f"from stored where {self._selection.condition} qualify {is_copy}")
@@ -111,6 +112,8 @@ class Update(_SelectingEdit):
                 f"order by {ROW}) as {RANK} from stored where {self._selection.condition}) new "
                 f"join stored using ({ROW}) where {differs} order by {ROW}"
             )
+            for name in assigned:
+                _check_finite(workspace, name)
             workspace.remove(f"from stored semi join updated using ({ROW}) order by {ROW}")
             if not moves:
                 workspace.add(database.tables(f"select * exclude ({ROW}, {RANK}) from updated"))
@@ -121,6 +124,20 @@ class Update(_SelectingEdit):
         reconciler.finish()
         if moved := reconciler.period:
             self.period = range(min(self.period.start, moved.start), max(self.period.stop, moved.stop))
+
+
+def _check_finite(workspace: Workspace, name: str) -> None:
+    """DuckDB divides by zero without an error, and one infinity would spoil every sum of the column."""
+    database, column = workspace.database, identifier(name)
+    if database.type_of(column, "updated") not in ("float", "double"):
+        return
+    if found := database.first(
+        f"select stored.key, stored.time::varchar, new.{column} from updated new join stored using ({ROW}) "
+        f"where not isfinite(new.{column}) and new.{column} is distinct from stored.{column}"
+    ):
+        key, time_text, value = found
+        hint = "exclude the row with --where, or divide by `nullif(DIVISOR, 0)`"
+        raise Refused(f"{describe_cell(name, key, time_text)} would be {value}", hint=hint)
 
 
 def _value(workspace: Workspace, name: str, text: str) -> str:

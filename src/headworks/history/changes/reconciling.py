@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
-from datetime import UTC, datetime
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from headworks.errors import Refused
+from headworks.history.changes.columns import reading_fields
 from headworks.history.changes.database import identifier
 from headworks.history.changes.workspace import ROW, Workspace
 from headworks.history.files.day_files import by_key_and_time
@@ -86,7 +86,7 @@ class Reconciler:
     def _reconcile(self, day: int) -> None:
         workspace, database = self._workspace, self._database
         schema = pa.schema(field for field in workspace.columns.after if field.name.casefold() in self._names)
-        fields = [name for name in schema.names[2:] if name != "headers"]
+        fields = reading_fields(schema)
         ranked = schema.append(pa.field(RANK_COLUMN, pa.int64()))
         database.fill("received", ranked, workspace.spooled(self._incoming, day, ranked))
         self._unite_received(schema.names[2:], fields)
@@ -123,11 +123,11 @@ class Reconciler:
         for name in fields:
             low, high = f"min({identifier(name)})", f"max({identifier(name)})"
             if found := database.first(
-                f"select key, epoch_ms(time), {low}::varchar, {high}::varchar {groups} having {low} <> {high}"
+                f"select key, time::varchar, {low}::varchar, {high}::varchar {groups} having {low} <> {high}"
             ):
                 hint = "check the key and the time zone; times are stored in milliseconds"
-                message = f"the new rows have both {found[2][:40]} and {found[3][:40]} as {_cell(name, *found[:2])}"
-                raise Refused(message, hint=hint)
+                cell = describe_cell(name, *found[:2])
+                raise Refused(f"the new rows have both {found[2][:40]} and {found[3][:40]} as {cell}", hint=hint)
         values = "".join(f", min({column}) as {column}" for column in map(identifier, columns))
         database.execute(f"create or replace table received as select key, time{values}, {RANK} {groups}")
 
@@ -151,12 +151,11 @@ class Reconciler:
     def _refuse_conflict(self, name: str, pairs: str) -> None:
         column = identifier(name)
         if found := self._database.first(
-            f"select new.key, epoch_ms(new.time), stored.{column}::varchar, new.{column}::varchar {pairs} "
-            f"where not {_match(name)} and stored.{column} is not null order by 2, 1"
+            f"select new.key, new.time::varchar, stored.{column}::varchar, new.{column}::varchar {pairs} "
+            f"where not {_match(name)} and stored.{column} is not null order by new.time, new.key"
         ):
-            message = (
-                f"{_cell(name, *found[:2])} is {found[2][:40]} in the history, but {found[3][:40]} in the new rows"
-            )
+            cell = describe_cell(name, *found[:2])
+            message = f"{cell} is {found[2][:40]} in the history, but {found[3][:40]} in the new rows"
             raise Refused(
                 message, hint="check the time zone and the scale, or add --replace to overwrite stored values"
             )
@@ -171,6 +170,7 @@ def _is_news(name: str) -> str:
     return f"(new.{identifier(name)} is not null and {_match(name)} is not true)"
 
 
-def _cell(name: str, key: str | None, time_ms: int) -> str:
+def describe_cell(name: str, key: str | None, time_text: str) -> str:
+    """Locate a value in a message. The database formats the time, in the platform's zone."""
     of_key = "" if key is None else f" of {example(key)}"
-    return f"`{name}`{of_key} at {datetime.fromtimestamp(time_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+    return f"`{name}`{of_key} at {time_text}"

@@ -108,7 +108,11 @@ class Undo:
         """Returns False, and removes nothing, unless the day still has all added rows."""
         database, schema = workspace.database, workspace.columns.before
         tables = (workspace.columns.convert(rows, schema) for rows in sets.read(day, "added"))
-        if not (count := database.fill("added", schema, tables)):
+        try:
+            count = database.fill("added", schema, tables)
+        except Refused:  # a later retype has altered their values
+            return False
+        if not count:
             return True
         workspace.read_day(day, schema, self.period)
         columns = list(map(identifier, schema.names))
