@@ -44,7 +44,6 @@ class TableCatalog:
         self.keys: tuple[str, ...] = ()  # the only ones that the query needs, if they are known
         self.has_skipped_keys = False  # in a topic, so columns may be missing
         self.edition = 1  # the `version` of platform.yaml
-        self._archive_editions = dict[str, int]()  # that of each topic's archive stage
         self._locks = ExitStack()
 
     def close(self) -> None:
@@ -93,10 +92,10 @@ class TableCatalog:
     def _history(self, name: str, directory: Path) -> Files:
         client = self._client()
         archive = required_archive(client.home, applied_spec(client), name)
-        self._archive_editions[name] = archive.edition
         with connected(client) as (cluster, topics_info):
             snapshot = self._locks.enter_context(archive.history(self.scan.period, cluster, name))
-            recent = self._topic(cluster, name, TopicReader(client, name, topics_info), directory, archive=snapshot)
+            reader = TopicReader(client, name, topics_info)
+            recent = self._topic(cluster, name, reader, directory, archive=snapshot, edition=archive.edition)
         writers = self._archive(archive, snapshot, directory)
         writers[snapshot.writer if snapshot.head.positions else HISTORY] += recent
         return list(writers.values())
@@ -109,8 +108,9 @@ class TableCatalog:
         directory: Path,
         *,
         archive: ArchiveSnapshot | None = None,
+        edition: int | None = None,
     ) -> list[Path]:
-        """With `archive`, only the records that it lacks."""
+        """With `archive`, only the records that it lacks, converted as in the `edition` of its stage."""
         period, rows = self.scan
         parts = (
             archive.topic_parts(cluster, name)
@@ -121,10 +121,7 @@ class TableCatalog:
         self.has_skipped_keys |= bool(keys)
         with closing(QueryCache(self._client().home)) as cache:
             topic = TopicConversion(name, reader, directory, cache)
-            if archive:
-                topic.continue_from(archive.head.schema, self._archive_editions[name])
-            else:
-                topic.continue_from(pa.schema([]), self.edition)
+            topic.continue_from(archive.head.schema if archive else pa.schema([]), edition or self.edition)
             chunks = (
                 (chunk, times)
                 for ranges, times, is_missing in parts
