@@ -21,7 +21,8 @@ def assert_celery_works(url: str) -> None:
         def double(number: int) -> int:
             return 2 * number
 
-        with start_worker(app, perform_ping_check=False, shutdown_timeout=TIMEOUT_S):
+        # The worker sets the level of the root logger for all later tests of this process.
+        with start_worker(app, loglevel="WARNING", perform_ping_check=False, shutdown_timeout=TIMEOUT_S):
             assert double.delay(21).get(TIMEOUT_S) == 42
             assert app.control.ping(timeout=TIMEOUT_S, limit=1)
 
