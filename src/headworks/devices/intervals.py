@@ -2,6 +2,9 @@
 
 A gap near the estimate raises a score, and any other lowers it. So one outage does not change the interval, and events
 at irregular times never establish one. The times are those of arrival, because a device's clock may be wrong.
+
+Arrivals become uneven when the network or this machine is busy. So an interval that has reached the highest score is
+*proven*: it lasts until another is, or until the device is overdue several times in a row.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ JITTER_S = 1.2  # records are committed about once a second
 FULL_GAP_S = 3.0  # a shorter gap counts in proportion, so that a burst is not taken for a period
 PERIODIC_SCORE, SCORE_MAX, PENALTY = 3.0, 8.0, 2.0
 SMOOTHING = 0.25
+OVERRUNS_MAX = 3
 OVERDUE_INTERVALS = 2.25  # tolerates one lost message
 TRANSIT_S = 3.0  # from the device to the system process
 
@@ -21,7 +25,7 @@ def after_gap(cadence: Cadence, gap_s: float, *, is_repetition: bool) -> Cadence
     """Account for a message. A repetition has the same content as the previous one."""
     repeats = cadence.repeats or is_repetition
     deviation_s = gap_s - cadence.interval_s
-    if cadence.interval_s and abs(deviation_s) <= max(JITTER_S, TOLERANCE * cadence.interval_s):
+    if _is_near(gap_s, cadence.interval_s):
         score = min(SCORE_MAX, cadence.score + min(1.0, gap_s / FULL_GAP_S))
         return Cadence(cadence.interval_s + SMOOTHING * deviation_s, score, repeats)
     if cadence.score > PENALTY:
@@ -29,9 +33,24 @@ def after_gap(cadence: Cadence, gap_s: float, *, is_repetition: bool) -> Cadence
     return Cadence(gap_s, 0.0, is_repetition)
 
 
+def _is_near(gap_s: float, interval_s: float) -> bool:
+    return bool(interval_s) and abs(gap_s - interval_s) <= max(JITTER_S, TOLERANCE * interval_s)
+
+
+def with_proven_interval(cadence: Cadence, previous: Cadence, gap_s: float) -> Cadence:
+    """Carry a proven interval over to the cadence that a stage reports with the next message."""
+    proven_s = previous.interval_s if previous.score >= SCORE_MAX else previous.proven_s
+    if not proven_s or cadence.score >= SCORE_MAX:
+        return cadence
+    overruns = 0 if _is_near(gap_s, proven_s) else previous.overruns + (gap_s > overdue_after_s(proven_s))
+    if overruns > OVERRUNS_MAX:
+        return cadence
+    return Cadence(cadence.interval_s, cadence.score, cadence.repeats or previous.repeats, proven_s, overruns)
+
+
 def usual_interval_s(cadence: Cadence) -> float:
     """The interval, or 0 if there is none."""
-    return cadence.interval_s if cadence.score >= PERIODIC_SCORE else 0.0
+    return cadence.proven_s or (cadence.interval_s if cadence.score >= PERIODIC_SCORE else 0.0)
 
 
 def learning_s(interval_s: float) -> float:

@@ -170,6 +170,8 @@ def _device(table: DeviceTable, match: _Match, redactor: Redactor | None) -> Dev
     for record in records:
         is_outdated = stage.is_outdated(record, table.clock())
         for reading in readings_of(record, stage.header):
+            if reading.value is None and reading.field in stage.settings.labels.fields:
+                continue  # an empty cell of a list is not a failed reading
             state = reading_state(match.state, reading.quality, is_outdated=is_outdated)
             readings[reading.field] = replace(reading, state=state)
     return Device(

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from headworks.devices.intervals import TRANSIT_S, learning_s, overdue_after_s, usual_interval_s
+from headworks.devices.intervals import TRANSIT_S, learning_s, overdue_after_s, usual_interval_s, with_proven_interval
 from headworks.devices.labels import TopicLabels, field_labels
 from headworks.devices.readings import SHAPES_MAX, is_discrete, quality_of
 from headworks.foundation.durations import span
@@ -191,11 +191,13 @@ class StageDevices:
 
     def _with_known_cadence(self, record: LatestRecord) -> LatestRecord:
         """A restarted stage learns each interval again. Until then, the previous one applies."""
-        if usual_interval_s(record.cadence) or (previous := self.latest.get(record.key, record.shape)) is None:
+        if (previous := self.latest.get(record.key, record.shape)) is None:
             return record
-        known_s = usual_interval_s(previous.cadence)
-        is_learning = record.stored_s - self.status.started_s < learning_s(known_s)
-        return replace(record, cadence=previous.cadence) if known_s and is_learning else record
+        cadence = with_proven_interval(record.cadence, previous.cadence, record.stored_s - previous.stored_s)
+        if not usual_interval_s(cadence) and (known_s := usual_interval_s(previous.cadence)):
+            is_learning = record.stored_s - self.status.started_s < learning_s(known_s)
+            cadence = previous.cadence if is_learning else cadence
+        return record if cadence is record.cadence else replace(record, cadence=cadence)
 
 
 def reading_state(device: DeviceState, quality: str, *, is_outdated: bool = False) -> DeviceState:

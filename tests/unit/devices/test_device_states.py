@@ -88,6 +88,29 @@ def test_a_device_is_stale_within_three_of_its_own_intervals(tmp_path: Path, ver
     assert round(plant.devices()[0].interval_s) == 60, "an outage does not change the interval"
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_proven_interval_survives_uneven_arrivals(tmp_path: Path, restarts: bool) -> None:
+    plant = Plant(tmp_path)
+    for number in range(20):
+        plant.after(2, oven=180 + number)
+    if restarts:
+        plant.start_stage()
+    for gap_s in (13, 0.1, 3.6, 0.4, 2, 13, 0.5, 3.5, 0.5) * 3:
+        plant.after(gap_s, oven=180 + gap_s)
+    plant.after(6)
+    assert plant.states() == ["stale"] and plant.failures() == ["device:oven"]
+
+
+def test_a_proven_interval_ends_when_the_device_is_repeatedly_slower(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    for gap_s in (*[10] * 20, 100, 700, 40, 300):
+        plant.after(gap_s, oven=180)
+    plant.after(1000)
+    assert plant.states() == ["good"]
+    plant.every_minute(oven=180)
+    assert round(plant.devices()[0].interval_s) == 60
+
+
 def test_switches_bursts_and_irregular_events_are_never_stale(tmp_path: Path) -> None:
     plant, chance = Plant(tmp_path), random.Random(1)
     for number in range(50):
@@ -216,6 +239,13 @@ def test_devices_are_found_by_label_and_state(tmp_path: Path) -> None:
     assert keys(labels=["line!=1"], state="failed") == ["p2"]
     assert keys(order="state") == ["p2", "p0", "p1", "p10"]
     assert keys(search="hunt") and not keys(search="hunt", redactor=Redactor(["hunter22"]))
+
+
+def test_an_empty_label_is_not_a_bad_reading(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    plant.after(1, pump={"line": None, "bar": 3, "celsius": None})
+    (pump,) = plant.devices()
+    assert [(reading.field, reading.state) for reading in pump.readings] == [("bar", "good"), ("celsius", "bad")]
 
 
 def test_the_devices_of_an_unreachable_node_are_disconnected(tmp_path: Path) -> None:
