@@ -173,6 +173,8 @@ def reopened(
 
 
 def _needs_reminder(alert: Alert, problem: Problem, settings: AlertSettings, now: Now) -> bool:
+    if alert.omits_items(problem) and not alert.is_silenced:
+        return abs(now.wall - alert.told_at) >= settings.after_s
     return not alert.is_acknowledged(problem) and _remind_in_s(alert, settings, now) <= 0
 
 

@@ -101,6 +101,7 @@ class Alarms(msgspec.Struct, frozen=True):
     newest_at: float = 0.0
     is_idle: bool = False  # the rule has no state for any key, so it has no device to retire
     dropped: list[str] = []  # the listed alarms that a reset has ended without a recovery
+    undecided: tuple[int, ...] = ()  # a checksum for each limit that a key lacks
 
 
 class AlarmDetail(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -44,6 +44,7 @@ class Problem(msgspec.Struct, frozen=True):
     labels: Labels = {}  # of its device, or those that all its `devices` share
     devices: DeviceGroup | None = None  # behind a failed gateway, broker or stage
     occurrence: Occurrence | None = None
+    items: tuple[int, ...] = ()  # see `Condition.items`
 
 
 class AlertChange(msgspec.Struct, frozen=True):
@@ -73,7 +74,11 @@ class Alert(msgspec.Struct, frozen=True):
 
     def is_acknowledged(self, problem: Problem) -> bool:
         """Whether an acknowledgement covers the problem as it is now."""
-        return bool(self.taken_by) and problem.recurred_at <= self.taken_at
+        return bool(self.taken_by) and problem.recurred_at <= self.taken_at and not self.omits_items(problem)
+
+    def omits_items(self, problem: Problem) -> bool:
+        """Whether the problem now lists something that the last message did not."""
+        return bool(problem.items) and not set(problem.items).issubset(self.problem.items)
 
     def repeated(self, problem: Problem, at: float) -> Alert:
         """The alert after a reminder."""

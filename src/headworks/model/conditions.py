@@ -131,6 +131,7 @@ class Condition(msgspec.Struct, frozen=True):
     devices: DeviceGroup | None = None  # behind a failed gateway, broker or stage
     group: str = ""  # in a flood, the ID of the condition that is listed in its place
     occurrence: Occurrence | None = None  # of a rule
+    items: tuple[int, ...] = ()  # checksums of the things that it lists; its alert is sent again for a further one
 
     def concerns(self, unit: str) -> bool:
         """Whether the condition is relevant to a unit of this node, given by its full name."""
@@ -213,7 +214,10 @@ class ConditionRegistry:
 
 
 def _states(conditions: Iterable[Condition]) -> list[object]:
-    return [(item.id, item.failed, item.final, item.pending, item.recurred_at, item.occurrence) for item in conditions]
+    return [
+        (item.id, item.failed, item.final, item.pending, item.recurred_at, item.occurrence, item.items)
+        for item in conditions
+    ]
 
 
 def _one_line(text: str) -> str:

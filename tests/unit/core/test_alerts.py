@@ -77,6 +77,25 @@ def test_a_flapping_unit_alerts_but_a_planned_restart_does_not() -> None:
     assert [message.partition(":")[0] for message in events] == ["AlertRaised"]
 
 
+def test_an_acknowledgement_does_not_cover_a_further_item() -> None:
+    watched, about = Watched(), "stage-warning:main/alert-range"
+    both = Problem(about, "cannot check a, b", items=(1, 2))
+    watched.look(both)
+    watched.wait(30)
+    watched.look(both)
+    watched.fold(AlertAcknowledged(about, "alice"))
+    watched.wait(30)
+    assert watched.look(Problem(about, "cannot check b", items=(2,))) == watched.look(both) == []
+    assert watched.look(Problem(about, "cannot check b, c", items=(2, 3))) == [
+        "AlertRepeated: unresolved for 1 min: cannot check b, c"
+    ]
+    assert not watched.state.alerts[about].taken_by
+    third = Problem(about, "cannot check b, c, d", items=(2, 3, 4))
+    assert watched.look(third) == [], "messages are spaced"
+    watched.wait(30)
+    assert len(watched.look(third)) == 1
+
+
 def test_reminders_stop_after_an_acknowledgement() -> None:
     watched = Watched()
     watched.look(DOWN)

@@ -97,6 +97,16 @@ def test_crossing_the_other_limit_is_a_new_violation():
     ]
 
 
+def test_an_alarm_whose_limit_was_removed_hides_no_other_violation():
+    rule = Rule(when=RANGE)
+    assert rule.send({"c": 99, "high": 80, "low": 10}, {"c": 40, "low": 10}) == ["firing"]
+    assert rule.send({"c": 5, "low": 10}, {"c": 40, "low": 10}) == ["resolved"]
+    assert [(item.limit, item.peak, item.outcome) for item in rule.violations()] == [
+        (80, 99, "superseded"),
+        (10, 5, "recovered"),
+    ]
+
+
 def test_a_recovery_without_the_other_limit_cancels_for():
     rule = Rule(when=RANGE, for_s=3)
     assert rule.send(*({"c": c, "high": 80} for c in (99, 40, 40, 40, 90, 97, 91, 91, 40))) == ["firing", "resolved"]
@@ -111,6 +121,7 @@ def test_keys_without_a_limit_are_named(count):
         rule.send(*[value] * count, key=key)
     assert rule.rule.warning.count("cannot check") == 2
     assert "none against `high` and `low`" in rule.rule.warning and "check half against `low`" in rule.rule.warning
+    assert len(set(rule.rule.undecided)) == 3
     rule.rule.retire({"none": time.time()})
     rule.send(*[{"c": 40, "high": 80, "low": 1}] * count, key="half")
     assert not rule.rule.warning

@@ -127,6 +127,10 @@ class AlertRule:
         return "; ".join(filter(None, map(str, (self._undecided.warning, unmatched, *texts))))
 
     @property
+    def undecided(self) -> tuple[int, ...]:
+        return self._undecided.checksums
+
+    @property
     def alarm_keys(self) -> set[bytes]:
         return {key for key, _ in self._detailed}
 

@@ -79,6 +79,8 @@ class Measurements:
         def is_cause(item: Measurement) -> bool:
             if item.result is not None:
                 return item.result
+            if verdict.violates and item.value is not None:  # it has lost its limit, and must not hide the true one
+                return False
             return item.comparison.sql in causes if are_known else present.isdisjoint(item.fields)
 
         true = [number for number, item in enumerate(when) if is_cause(item)]

@@ -131,4 +131,5 @@ class RuleDelivery(StatefulDelivery):
         applied = self._reports.retiring
         self._reports.send()
         if self._rule.alarms is not None and self._reports.retiring.keys() <= applied.keys():
-            self._alarms = replace(self._rule.alarms, is_idle=self._has_read_backlog and not self._rule.has_subjects())
+            is_idle = self._has_read_backlog and not self._rule.has_subjects()
+            self._alarms = replace(self._rule.alarms, is_idle=is_idle, undecided=self._rule.undecided)

@@ -5,6 +5,9 @@ A record without the reading, such as a failed poll, is no evidence either way. 
 
 from __future__ import annotations
 
+import heapq
+import zlib
+
 from headworks.stage.rules.alarm_text import key_text
 from headworks.stage.rules.measurements import Measurements
 from headworks.streams.log.record_batch import Record
@@ -12,18 +15,20 @@ from headworks.streams.log.record_batch import Record
 KEYS_MAX = 20_000
 NAMED_MAX = 10  # for each set of missing fields
 GROUPS_MAX = 3
+CHECKSUMS_MAX = 200
 RECHECK_S = 10.0
 EXPIRY_S = 86400.0
 
 
 class UndecidedKeys:
-    """One thread observes, and any may read `warning`."""
+    """One thread observes, and any may read `warning` and `checksums`."""
 
     def __init__(self, measurements: Measurements) -> None:
         self._measurements = measurements
         self.checked_at = dict[bytes, float]()  # the keys whose verdict was null
         self._missing = dict[bytes, tuple[str, ...]]()
         self.warning = ""
+        self.checksums: tuple[int, ...] = ()  # of the keys and their missing fields, which may contain secrets
 
     def observe(self, key: bytes, record: Record, violates: int | None, now: float) -> None:
         """Note the result of `when` for the newest record of a key."""
@@ -53,6 +58,8 @@ class UndecidedKeys:
             groups.setdefault(fields, []).append(key)
         worst_first = sorted(groups, key=lambda fields: (-len(fields), fields))[:GROUPS_MAX]
         self.warning = "; ".join(_describe(fields, sorted(groups[fields])) for fields in worst_first)
+        pairs = (key + b"\0" + field.encode() for key, fields in self._missing.items() for field in fields)
+        self.checksums = tuple(heapq.nsmallest(CHECKSUMS_MAX, map(zlib.crc32, pairs)))
 
 
 def _describe(fields: tuple[str, ...], keys: list[bytes]) -> str:

@@ -264,6 +264,7 @@ def _problem(condition: Condition) -> Problem:
         labels=condition.labels,
         devices=condition.devices,
         occurrence=condition.occurrence,
+        items=condition.items,
     )
 
 

@@ -66,7 +66,9 @@ class StageConditions:
                 f"{instance} has missed input ({report.missed_warning})" for report in reports if report.missed_warning
             ]
             is_summary = all(report.is_device_warning for report in reports)
-            conditions += _conditions(instance, lines, _RULE_FIXES if is_rule else _FIXES, is_summary=is_summary)
+            undecided = next((report.alarms.undecided for report in reports if report.alarms), ())
+            fixes = _RULE_FIXES if is_rule else _FIXES
+            conditions += _conditions(instance, lines, fixes, is_summary=is_summary, undecided=undecided)
         return [*conditions, *_fallback_conditions(targets)]
 
     def resolution(self, state: State, id: str) -> str:
@@ -121,7 +123,12 @@ def _describe(instance: str, report: TargetState, now: float) -> str:
 
 
 def _conditions(
-    instance: str, lines: Mapping[str, list[str]], fixes: Mapping[str, str], *, is_summary: bool
+    instance: str,
+    lines: Mapping[str, list[str]],
+    fixes: Mapping[str, str],
+    *,
+    is_summary: bool,
+    undecided: tuple[int, ...],
 ) -> Iterator[Condition]:
     """A warning that only sums up failed devices raises no alert, because each of them does."""
     for prefix, details in lines.items():
@@ -135,4 +142,5 @@ def _conditions(
                 kind=Kind.STAGE if prefix == BLOCKED else Kind.STAGE_WARNING,
                 pending=is_summary and prefix == WARNING,
                 details=tuple(details),
+                items=undecided if prefix == WARNING else (),
             )
