@@ -9,11 +9,13 @@ import pytest
 from headworks.foundation.redact import Redactor
 from headworks.model.alerts import Alert, Problem
 from headworks.model.notifications import Notice
+from headworks.model.specs import AlertSettings
 from headworks.notifications.chat_text import inert
 from headworks.notifications.delivery import Undelivered
 from headworks.notifications.destinations import recipient_name
 from headworks.notifications.webhook import FORMATS
 from headworks.system.notifications import sender
+from headworks.system.notifications.notifier import recipient_in_episode
 from support.receivers import http_server
 
 LINK = "https://plant.example/#/alerts/rule%3Ahot%3Apump%25201%40box"
@@ -60,6 +62,15 @@ def test_recipients_are_named_without_credentials():
     assert recipient_name("apprise:${secret:night-shift}") == "night-shift"
     assert recipient_name("smtp://me:${secret:mail}@relay?to=a@example.org") == "mail to a@example.org"
     assert recipient_name("https://chat.example/token") == "webhook at chat.example"
+
+
+def test_destinations_of_one_service_have_distinct_names():
+    settings = AlertSettings(to=("https://chat.example/crew", "https://other.example", "https://chat.example/manager"))
+    assert [recipient_in_episode(settings, url) for url in settings.to] == [
+        "webhook at chat.example (destination 1)",
+        "webhook at other.example",
+        "webhook at chat.example (destination 3)",
+    ]
 
 
 def test_apprise_sends_to_the_url_in_a_file(tmp_path):

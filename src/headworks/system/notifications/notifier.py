@@ -304,7 +304,7 @@ class Notifier:
             destination.parked_until = 0.0
             sent = [notice for notice in batch if not is_digest or notice.kind != "AlertSolved"]
             for listener in self.on_delivered:
-                listener(recipient_name(destination.url) or destination_name(self._settings, destination.url), sent)
+                listener(recipient_in_episode(self._settings, destination.url), sent)
             if is_digest:
                 destination.digest_at = time.monotonic() + min(self._settings.after_s, DIGEST_S_MAX)
         else:
@@ -414,6 +414,16 @@ class Notifier:
         untested = [Condition(ID_PREFIX + id, "", kind=Kind.NOTIFICATION) for id in self._untested]
         self._context.controller.conditions.set("notifications", conditions)
         self._context.controller.conditions.set("untested notifications", untested, stale=True)
+
+
+def recipient_in_episode(settings: AlertSettings, url: str) -> str:
+    """The name of a destination in an episode. Two webhooks of one service differ by their numbers."""
+    if not (name := recipient_name(url)):
+        return destination_name(settings, url)
+    namesakes = [other for other in settings.to if recipient_name(other) == name]
+    if len(namesakes) > 1 and url in namesakes:
+        return f"{name} (destination {settings.to.index(url) + 1})"
+    return name
 
 
 def _record_failure(destination: _Destination, batch: list[Notice], error: Undelivered) -> None:
