@@ -77,7 +77,7 @@ def _reading_facts(reading: AlarmReading, display: Display) -> Iterator[str]:
     if reading["value"] is not None:
         value, at = str(reading["value"]).removesuffix(".0"), reading["at"]
         if at and (has_failed or display.now - at > CURRENT_S):
-            yield f"{reading['field']} was {value} {age(at, display)} ago"
+            yield f"{reading['field']} was {value} ({age(at, display)} ago)"
         else:
             yield f"{reading['field']} is now {value}"
     if has_failed:

@@ -77,6 +77,8 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
         fleet.garbage = {0: GARBAGE}
         wait_for(lambda: {("AlertSolved", f"{PUMP}1"), ("AlertSolved", gateway)} <= set(receiver.alerts("/two")))
         assert open_alerts(here)[f"{PUMP}0"]["taken_by"]
+        wait_for(lambda: f"{PUMP}1" not in open_alerts(here))
+        assert "acknowledged by" in here.hw("alert", "ack", "pump-1").good().out, "it has ended unacknowledged"
 
 
 @pytest.mark.slow

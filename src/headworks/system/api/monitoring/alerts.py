@@ -154,7 +154,8 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
     elif not node and split_alarm_id(name)[0] and name not in context.controller.state.alerts:
         subject = await _alarm_on_other_node(context, name)
     elif node not in context.nodes.peers.managed:
-        subject = _resolve_subject(context.controller.state, subject)
+        ended = [episode.about for episode, _ in log.ended_unacknowledged() if not episode.node]
+        subject = _resolve_subject(context.controller.state, subject, ended)
     elif ":" not in name and "/" not in name:
         subject = names.DEFAULT_APP + subject
     if not (acknowledged := await acknowledge_ids(context, Acknowledgements(note, body.release, by, [subject]))).alerts:
@@ -324,14 +325,14 @@ async def _alarm_on_other_node(context: ApiContext, id: str) -> str:
     return matches[0]
 
 
-def _resolve_subject(state: State, name: str) -> str:
+def _resolve_subject(state: State, name: str, ended: list[str]) -> str:
     """Resolve a name such as `web`, `web.2` or `storage:/var` to the subject of an alert."""
     if name in state.alerts:
         return name
     try:
         unit = unit_of(names.resolve(name, state.instances)[0])
     except Error:
-        return _failure_of_device(state, name)
+        return _failure_of_device(state, name, ended)
     if unit in state.alerts:
         return unit
     related = [subject for subject in state.alerts if unit in map(unit_of, subject.split(":"))]
@@ -342,8 +343,9 @@ def _resolve_subject(state: State, name: str) -> str:
     return related[0]
 
 
-def _failure_of_device(state: State, key: str) -> str:
+def _failure_of_device(state: State, key: str, ended: list[str]) -> str:
     matches = [subject for subject in state.alerts if key and split_device_id(subject)[1] == key]
+    matches = matches or [subject for subject in ended if key and split_device_id(subject)[1] == key]
     if len(matches) > 1:
         raise Refused(f"cannot choose among the alerts for {key}", hint=f"name one of: {', '.join(matches)}")
     if not matches:
