@@ -2,7 +2,7 @@
 
 import { action } from "./actions.js";
 import { acknowledge, endSilence, silence } from "./alert_actions.js";
-import { alertLink, coded, currentValue, episodeLink, handling, remedy, severityBadge, splitText, stateAndCauses } from "./alerts.js";
+import { alertLink, coded, currentValue, episodeLink, handling, remedy, severityBadge, splitText, stateAndCauses, styledHeadline } from "./alerts.js";
 import { now } from "./connection.js";
 import { command, count, h, linkTo, many, short, since, span, state, time } from "./parts.js";
 import { sparkline } from "./trends.js";
@@ -47,7 +47,7 @@ function unitDetails(problem) {
 /** `trend`: from `AlarmTrends`, once it has loaded. A compact row leaves the details to the linked page. */
 export function alertRow(alert, { trend, isCompact, done }) {
   const { problem, reading, since_at: began } = alert;
-  const [headline, cause] = splitText(alert);
+  const headline = styledHeadline(alert), [, cause] = splitText(alert);
   const hasEnded = alert.state === "ended";
   const facts = [began && time(began), began && (hasEnded ? `lasted ${span(alert.resolved_at - began)}` : `for ${since(began)}`), alert.occurrences > 1 && h("b", {}, `${count(alert.occurrences)} times`), alert.rule && `rule ${alert.rule}`, alert.node, problem?.failures > 1 && `failed ${count(problem.failures)} times in a row`];
   const details = !isCompact && !alert.rule && (problem ? unitDetails(problem) : remedy(alert));

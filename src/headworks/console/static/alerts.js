@@ -33,6 +33,7 @@ export function splitText(alert) {
 }
 
 export const headlineOf = (alert) => splitText(alert)[0];
+export const styledHeadline = (alert) => (alert.rule ? headlineOf(alert) : coded(headlineOf(alert)));
 
 /** Resolves to a function that returns the open alarms for a topic and one of these keys. */
 export async function alarmsOf(keys) {

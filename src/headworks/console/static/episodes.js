@@ -1,11 +1,13 @@
 // Lists of episodes, and the lanes that show them on a time axis.
 
-import { episodeLink, headlineOf, severityBadge } from "./alerts.js";
+import { episodeLink, headlineOf, severityBadge, styledHeadline } from "./alerts.js";
 import { now } from "./connection.js";
 import { h, many, short, span, time, when } from "./parts.js";
 import { measured } from "./trends.js";
 
 const LANES_MAX = 10;
+/** @type {Record<string, string>} by the prefix of the ID */
+const STAGE_ALERTS = { stage: "outage of", "stage-warning": "warning of", gateway: "outage of" };
 
 /**
  * As in `GET /v1/alerts/history`.
@@ -45,7 +47,10 @@ const LANES_MAX = 10;
 /** @param {{ about: string, rule: string, key: string }} alert */
 export function alertName({ about, rule, key }) {
   if (rule) return key ? `${rule} on ${key}` : rule;
-  return key ? `failure of ${key}` : short(about);
+  if (key) return `failure of ${key}`;
+  const [prefix, ...subject] = short(about).split(":");
+  const description = subject.length > 0 && STAGE_ALERTS[prefix];
+  return description ? `${description} ${subject.join(":")}` : short(about);
 }
 
 /** @param {Episode} episode */
@@ -68,7 +73,7 @@ function episodeRow(episode) {
   const summary = h(
     "div",
     { class: "what" },
-    h("a", { href: episodeLink(episode) }, headlineOf(episode)),
+    h("a", { href: episodeLink(episode) }, styledHeadline(episode)),
     h("p", { class: "meta" }, severityBadge(episode), handledText(episode)),
     note && h("p", { class: "small note" }, h("b", {}, note.by), ` ${note.text}`),
   );

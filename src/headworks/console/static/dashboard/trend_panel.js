@@ -100,7 +100,9 @@ export class TrendPanel extends Panel {
 
   heading() {
     const units = [...new Set(this.layers.map(({ unit }) => unit))].filter(Boolean).join(", ");
-    return [this.spec.title, units && h("span", { class: "soft" }, ` (${units})`)];
+    const keys = this.layers[0]?.keys ?? [];
+    const namesDevice = this.spec.title === this.spec.field && keys.length === 1 && keys[0];
+    return [namesDevice && `${keys[0]} `, this.spec.title, units && h("span", { class: "soft" }, ` (${units})`)];
   }
 
   tools() {

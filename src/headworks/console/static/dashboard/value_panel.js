@@ -119,7 +119,8 @@ export class ValuePanel extends Panel {
     const { key, text, unit, at, alarms } = tile;
     const { topic, field } = this.spec;
     const isCurrent = tile.state === "good" && !this.isOverdue;
-    const showsAge = !isCurrent || now() - at > AGE_SHOWN_S;
+    const isFailedPoll = tile.value === null && !this.isOverdue; // its age is not that of the failure
+    const showsAge = !isFailedPoll && (!isCurrent || now() - at > AGE_SHOWN_S);
     const link = { href: historyLink(topic, [field], key), title: `${key}: ${tile.value ?? "no value"}` };
     const isOff = tile.value === false;
     return h(

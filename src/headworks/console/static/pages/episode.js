@@ -2,7 +2,7 @@
 
 import { button, report, shellLine } from "../actions.js";
 import { acknowledge, noteInput } from "../alert_actions.js";
-import { alertLink, headlineOf, severityBadge, splitText } from "../alerts.js";
+import { alertLink, severityBadge, splitText, styledHeadline } from "../alerts.js";
 import { now, post } from "../connection.js";
 import { labelList } from "../device_state.js";
 import { EpisodeTrend } from "../episode_trend.js";
@@ -13,7 +13,7 @@ import { measured } from "../trends.js";
 const NEARBY_S = 1800;
 const NEARBY_MAX = 8;
 const NEARBY_MS = 30_000;
-const DELAY_S_MIN = 2; // a shorter delay until the alarm is not worth a line
+const DELAY_S_MIN = 2; // a shorter delay is not worth a line
 /** @type {Record<string, string>} */
 const ENDINGS = {
   recovered: "Back to normal",
@@ -63,6 +63,21 @@ function facts(episode, unit) {
 }
 
 /**
+ * The deliveries of one message to several destinations share an entry.
+ * @param {Episode} episode
+ */
+function messages({ notified }) {
+  /** @type {{ at: number, kind: string, names: string[] }[]} */
+  const entries = [];
+  for (const { at, kind, destination } of notified) {
+    const last = entries.at(-1);
+    if (last?.kind === kind && at - last.at < DELAY_S_MIN) last.names.push(destination);
+    else entries.push({ at, kind, names: [destination] });
+  }
+  return entries;
+}
+
+/**
  * @param {Episode} episode
  * @param {string} unit
  */
@@ -78,7 +93,7 @@ function course(episode, unit) {
       look: severity,
       text: ["Peak of ", bold(measured(episode.peak, unit))],
     },
-    ...episode.notified.map(({ at, kind, destination }) => ({ at, text: [MESSAGES[kind], bold(destination)] })),
+    ...messages(episode).map(({ at, kind, names }) => ({ at, text: [MESSAGES[kind], bold(names.sort().join(", "))] })),
     { at: episode.taken_at, look: "person", text: ["Acknowledged by ", bold(episode.taken_by)], quote: episode.note },
     { at: episode.resolved_at, look: "ended", text: ENDINGS[episode.outcome] ?? "Ended" },
     ...episode.notes.map(({ at, by, text }) => ({ at, look: "person", text: ["Note by ", bold(by)], quote: text })),
@@ -146,7 +161,7 @@ function heading(view, episode) {
     "div",
     {},
     h("p", { class: "small" }, h("a", { href: "#/history" }, "History"), " / Episode"),
-    h("h1", {}, headlineOf(episode)),
+    h("h1", {}, styledHeadline(episode)),
     splitText(episode)[1],
     h(
       "div",
