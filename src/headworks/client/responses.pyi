@@ -53,6 +53,7 @@ class Alarms(TypedDict):
     newest_at: float
     is_idle: bool
     dropped: list[str]
+    undecided: list[int]
 
 class AlertCounts(TypedDict):
     total: int
@@ -251,6 +252,7 @@ class Condition(TypedDict):
     devices: DeviceGroup | None
     group: str
     occurrence: Occurrence | None
+    items: list[int]
 
 class Config(TypedDict):
     digest: str
