@@ -1,7 +1,7 @@
 """Learns the usual interval of a device from the gaps between its messages. Pure.
 
 A gap near the estimate raises a score, and any other lowers it. So one outage does not change the interval, and events
-at irregular times never establish one. The times are those of arrival, because a device's clock may be wrong.
+at irregular times never establish one. Timestamps only refine the times of arrival, as a clock may be wrong.
 
 Arrivals become uneven when the network or this machine is busy. So an interval that has reached the highest score is
 *proven*: it lasts until another is, or until the device is overdue several times in a row.
@@ -19,6 +19,12 @@ SMOOTHING = 0.25
 OVERRUNS_MAX = 3
 OVERDUE_INTERVALS = 2.25  # tolerates one lost message
 TRANSIT_S = 3.0  # from the device to the system process
+
+
+def message_gap_s(stored_gap_s: float, timestamp_gap_s: float) -> float:
+    """Commits round the gaps to their own period, so the timestamps count if they roughly agree."""
+    is_plausible = timestamp_gap_s > 0 and abs(timestamp_gap_s - stored_gap_s) <= TRANSIT_S
+    return timestamp_gap_s if is_plausible else stored_gap_s
 
 
 def after_gap(cadence: Cadence, gap_s: float, *, is_repetition: bool) -> Cadence:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import random
 from pathlib import Path
 from typing import Any
@@ -54,6 +55,9 @@ class Plant:
     def after(self, gap_s: float, **messages: Any) -> None:
         self.now_s += gap_s
         self.feed.add([Record(key.encode(), json.dumps(value).encode()) for key, value in messages.items()])
+        self.report()
+
+    def report(self) -> None:
         encoded = msgspec.msgpack.encode(self.feed.update_after(self.confirmed))
         self.confirmed = self.table.update(STAGE, msgspec.msgpack.decode(encoded, type=DeviceUpdate))
 
@@ -86,6 +90,16 @@ def test_a_device_is_stale_within_three_of_its_own_intervals(tmp_path: Path, ver
     plant.after(9000, oven=180.5)
     assert plant.states() == ["good"] and not plant.failures()
     assert round(plant.devices()[0].interval_s) == 60, "an outage does not change the interval"
+
+
+@pytest.mark.parametrize("clock_rate", [1, 0, 60], ids=["correct", "frozen", "racing"])
+def test_an_interval_is_learned_whatever_the_commit_period_and_the_clock(tmp_path: Path, clock_rate: int) -> None:
+    plant, commit_s = Plant(tmp_path), 1.6 if clock_rate == 1 else 1.0
+    for sent_s in range(1000, 1060, 2):
+        plant.now_s = math.ceil(sent_s / commit_s) * commit_s
+        plant.feed.add([Record(b"oven", b"180.5", (), clock_rate * sent_s * 1000)])
+        plant.report()
+    assert plant.devices()[0].interval_s == 2
 
 
 @pytest.mark.parametrize("restarts", [False, True])

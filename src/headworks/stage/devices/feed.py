@@ -15,7 +15,7 @@ from itertools import takewhile
 import msgspec
 from msgspec.structs import replace
 
-from headworks.devices.intervals import after_gap
+from headworks.devices.intervals import after_gap, message_gap_s
 from headworks.errors import Error
 from headworks.model.device_readings import (
     HEARTBEAT_S,
@@ -66,7 +66,8 @@ class DeviceFeed:
         for (encoded_key, shape), (number, value, time_ms) in newest.items():
             key = encoded_key.decode(errors="replace")
             if previous := self._latest.get(key, shape):
-                cadence = after_gap(previous.cadence, now_s - previous.stored_s, is_repetition=value == previous.value)
+                gap_s = message_gap_s(now_s - previous.stored_s, (time_ms - previous.time_ms) / 1000)
+                cadence = after_gap(previous.cadence, gap_s, is_repetition=value == previous.value)
             else:
                 cadence = Cadence()
             latest.append(LatestRecord(key, shape, value, time_ms, number, now_s, cadence))
