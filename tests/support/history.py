@@ -118,7 +118,8 @@ class ArchivedTopic:
         """Tools that take the schema from the first file see the same."""
         assert self.rows() == bag(rows)
         assert bag(rows_of(pq.read_table(self.path))) == bag(rows)
-        assert bag(rows_of(duckdb.read_parquet(f"{self.path}/*.parquet").to_arrow_table())) == bag(rows)
+        with duckdb.connect() as database:  # the default connection hangs in the forks of mutation tests
+            assert bag(rows_of(database.read_parquet(f"{self.path}/*.parquet").to_arrow_table())) == bag(rows)
 
     def files(self):
         return {path.name: path.stat().st_mtime_ns for path in self.path.glob("*.parquet")}
