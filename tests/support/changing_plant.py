@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+from collections import defaultdict
 from datetime import timedelta
 
 import duckdb
@@ -47,6 +48,7 @@ class ChangingPlant:
     def __init__(self, rng: random.Random, url: str, start_ms: int) -> None:
         self._rng, self._url, self.clock_ms = rng, url, start_ms
         self._counters, self._rows = list[int](), list[Row]()
+        self._samples = defaultdict[int, list[tuple[int, int]]](list)  # the times and values of each meter
         self.execute("create table meters (meter int primary key, factor int, zip int default 1067, note text)")
         for _ in range(12):
             self.add_meter()
@@ -67,12 +69,13 @@ class ChangingPlant:
         return meter
 
     def reading(self, meter: int, time_ms: int) -> list[Record]:
-        """A new reading, at times followed by a repetition or by an older one."""
+        """A new reading, at times followed by a repetition of it or of an older one."""
         rng = self._rng
         self._counters[meter] += rng.randint(2, 50)
-        wh = self._counters[meter]
-        extra = rng.choice(([], [], [(time_ms, wh)], [(time_ms - rng.randint(1, 30 * SLICE_MS), wh - 1)]))
-        return [self._record(meter, *sample) for sample in [(time_ms, wh), *extra]]
+        samples = self._samples[meter]
+        samples.append(latest := (time_ms, self._counters[meter]))
+        extra = rng.choice(([], [], [latest], [rng.choice(samples[-30:])]))
+        return [self._record(meter, *sample) for sample in [latest, *extra]]
 
     def _record(self, meter: int, time_ms: int, wh: int) -> Record:
         fields = {"id": len(self._rows), "meter": meter, "wh": wh}
