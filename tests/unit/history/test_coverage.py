@@ -12,9 +12,12 @@ import pytest
 
 from headworks.errors import Error, Refused
 from headworks.history import record_sort, topic_coverage
+from headworks.history.changes.edits import Delete, RowSelection
+from headworks.history.changes.recomputed import RecomputedFiles
 from headworks.history.coverage import Coverage, Gap, joined
 from headworks.history.files.file_names import DAY_MS
 from headworks.model.positions import Position
+from headworks.model.stages import StageSpec
 from headworks.stage.interface import move_position
 from headworks.stage.recompute.messages import ColumnSum
 from headworks.stage.recompute.ranges import TimeRange
@@ -22,6 +25,7 @@ from headworks.streams.client.connect import connect
 from headworks.streams.client.deletions import deletions_of, expiring_offsets
 from headworks.streams.log.record_batch import Record
 from support.archived_pipeline import DAY, FIRST, HOUR
+from support.history import row
 from support.recomputes import FILES, SUM, TABLE, TENFOLD, at, rows
 from support.stages import catch_up
 
@@ -278,6 +282,26 @@ def test_records_are_sorted_stably_through_several_merges(monkeypatch, tmp_path,
     chance, key = random.Random(count), attrgetter("timestamp_ms")
     records = [Record(None, b"v", (("h", None),), chance.randrange(20), offset) for offset in range(count)]
     assert list(record_sort.sorted_records(records, key, tmp_path)) == sorted(records, key=key)
+
+
+def test_an_undo_does_not_repeat_the_rows_that_a_recompute_has_restored(history):
+    first, second, third = (row("a", day, n=day) for day in (1, 2, 3))
+    history.archive(first, second, third)
+
+    def delete(reading):
+        history.change(Delete(RowSelection(range(reading["time"], reading["time"] + 1))))
+
+    delete(first)
+    delete(second)
+    files = RecomputedFiles(history.storage, StageSpec(history.topic, ("parquet:archive/",)))
+    results = [Record(b"a", json.dumps({"n": item["n"]}).encode(), (), item["time"]) for item in (second, third)]
+    files.replace(range(second["time"], third["time"] + 1), results, lambda: None)
+    with pytest.raises(Refused, match="recomputed since"):
+        history.undo(2)
+    history.undo(1)
+    delete(third)
+    history.undo(4)
+    history.check(first, second, third)
 
 
 def test_the_nearest_gaps_are_joined():

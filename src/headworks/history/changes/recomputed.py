@@ -17,6 +17,7 @@ from headworks.foundation import files
 from headworks.history.changes.staging import StagedChange
 from headworks.history.files.file_index import FileIndex
 from headworks.history.files.file_names import DAY_MS, RECOMPUTED
+from headworks.history.files.journal import read_journal
 from headworks.history.files.origin import ORIGIN, stage_origin
 from headworks.history.files.original_files import BYTES_MAX, RECORDS_MAX, RecordBuffer
 from headworks.history.files.parquet_columns import Columns
@@ -57,8 +58,23 @@ class RecomputedFiles:
             check()
             lineage = staged.lineage(RECOMPUTED)
             lineage.recomputed = sorted({*lineage.recomputed, (period.start, period.stop)})
+            self._mark_corrections(staged, period)
             staged.commit()
         return removed, added
+
+    def _mark_corrections(self, staged: StagedChange, period: range) -> None:
+        """An undo must not add the rows that a correction has removed to the new results."""
+        journal = read_journal(self._storage)
+        overlapping = [
+            correction
+            for correction in journal.corrections
+            if correction.removed and correction.start_ms < period.stop and period.start < correction.end_ms
+        ]
+        for correction in overlapping:
+            overlap = max(period.start, correction.start_ms), min(period.stop, correction.end_ms)
+            correction.recomputed = sorted({*correction.recomputed, overlap})
+        if overlapping:
+            journal.save(staged.directory, self._storage.prefix)
 
     def _overlapping(self, period: range) -> Iterator[StoredFile]:
         for file in self._storage.list_files():

@@ -22,6 +22,7 @@ from headworks.history.files.file_index import unreadable
 from headworks.history.files.file_names import DAY_MS, day_of, day_period
 from headworks.history.files.journal import Action, Correction, Journal, undo_directory
 from headworks.history.files.parquet_columns import TIME, arrow_type_of
+from headworks.history.files.row_groups import within
 from headworks.history.files.storage import DirectoryStorage
 from headworks.model.field_types import TEXT, parse_type
 
@@ -85,6 +86,7 @@ class Undo:
             workspace.columns.retype(name, arrow_type_of(parse_type(former) or TEXT))
         workspace.stored_days(self.period)
         for day in workspace.each("comparing", sets.days):
+            self._check_not_recomputed(correction, sets, day)
             if self._remove_added(workspace, sets, day):
                 self._check_not_replaced(workspace, sets, later_sets, day)
                 workspace.add(sets.read(day, "removed"))
@@ -126,6 +128,13 @@ class Undo:
             return False
         workspace.remove(f"from matched order by {ROW}")
         return True
+
+    def _check_not_recomputed(self, correction: Correction, sets: RowSets, day: int) -> None:
+        """A recompute leaves no row sets that would show which of the removed rows have returned."""
+        for start_ms, end_ms in correction.recomputed:
+            if any(len(within(rows, range(start_ms, end_ms))) for rows in sets.read(day, "removed")):
+                message = f"the rows of change {self.number} on {day_of(day * DAY_MS)} have been recomputed since"
+                raise Refused(message, hint="the recompute has superseded that change; make a new correction instead")
 
     def _check_not_replaced(self, workspace: Workspace, sets: RowSets, later_sets: list[RowSets], day: int) -> None:
         """If deleted readings were loaded again, restoring them would count them twice."""

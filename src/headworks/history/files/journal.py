@@ -41,6 +41,7 @@ class Correction(msgspec.Struct, omit_defaults=True):
     undone_by: int = 0
     former_types: dict[str, str] = {}  # of the columns that it has retyped
     filled: Periods = []  # the gaps that a load has closed
+    recomputed: Periods = []  # where a later recompute has replaced the rows
 
 
 class Journal(msgspec.Struct, omit_defaults=True):
