@@ -27,6 +27,9 @@ _NUMBERS = {
 _NORMALIZE = {mark: str.maketrans(mark + "\u2212", ".-", grouping) for mark, grouping in _GROUPING.items()}
 # Leading zeros, phone numbers, long codes, IPv4 addresses, and Excel's notation for text.
 IDENTIFIER = re.compile(r'0\d+|\+[\d ]{8,}|\d{20,}|\d{1,3}(\.\d{1,3}){3}|="\d+"')
+_DIGITS = rf"[.,]?\d[\d.,{_SPACES}]*"
+_ACCOUNTING_NEGATIVE = re.compile(rf"\( *{_DIGITS}\)|{_DIGITS}[-\u2212]")
+_ANNOTATED_NUMBER = re.compile(rf"[-+\u2212(<>=~≤≥$€£ ]*{_DIGITS}([^\d#]+\d?)?")  # but not the marker 1.#INF
 
 
 class Column:
@@ -72,6 +75,7 @@ class Column:
                 f"use `--null {shlex.quote(text[:80])}` for a missing value, `--string {shlex.quote(self.name)}` "
                 "to import the column as text, or --header-line and --data-line to skip leading lines"
             )
+            hint = notation_hint(text, self.name) or hint
             raise Refused(f"the column {self.name!r} is numeric, but line {line} contains {text[:80]!r}", hint=hint)
         self.is_string = self._others > (0 if self._numbers else self._booleans)
         if self._numbers and self._others:
@@ -120,6 +124,18 @@ def resolve_types(columns: Sequence[Column], delimiter: str) -> None:
             )
             raise Refused(message, hint=hint)
         column.marks = marks
+
+
+def notation_hint(text: str, column: str) -> str:
+    """Advice for a number in an unsupported notation, which `--null` would discard. Empty for any other text."""
+    if possible_numbers(text, ".,"):
+        return ""
+    alternative = f"or use `--string {shlex.quote(column)}` to import the column as text"
+    if _ACCOUNTING_NEGATIVE.fullmatch(text):
+        return f"write negative numbers with a leading minus sign, {alternative}"
+    if _ANNOTATED_NUMBER.fullmatch(text):
+        return f"remove units and symbols from the numbers, {alternative}"
+    return ""
 
 
 def possible_numbers(text: str, marks: str) -> set[Decimal]:

@@ -55,7 +55,8 @@ class Reconciler:
             raise Refused(f"a row is dated {when}", hint="check the times, or exclude it with --from or --until")
         kept_from_ms = self._workspace.snapshot.kept_from_ms
         if oldest_ms < kept_from_ms - DAY_MS:  # files expire with their newest row
-            hint = f"raise the archive's `retention`, or add `--from {day_of(kept_from_ms + DAY_MS)}`"
+            first_day = day_of(kept_from_ms + DAY_MS)
+            hint = f"raise the archive's `retention`, or use --from to exclude rows that would precede {first_day}"
             raise Refused(f"the rows of {day_of(oldest_ms)} would expire at once", hint=hint)
         if self.period:
             oldest_ms, newest_ms = min(oldest_ms, self.period[0]), max(newest_ms, self.period[-1])

@@ -16,7 +16,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headworks.connectors.csv_files.columns import IDENTIFIER, MISSING, possible_numbers
+from headworks.connectors.csv_files.columns import IDENTIFIER, MISSING, notation_hint, possible_numbers
 from headworks.connectors.csv_files.layout import CsvOptions
 from headworks.connectors.fields import FieldRule
 from headworks.errors import Refused
@@ -188,7 +188,7 @@ class FieldReader:
 
     def _misfit(self, text: str) -> Refused:
         column = self.rule.path[0]
-        hint = (
+        hint = notation_hint(text, column) or (
             f"use `--null {shlex.quote(text[:80])}` for a missing value, or `--string {shlex.quote(column)}` for text"
         )
         if possible_numbers(text, ".,") and not text.isdecimal():
