@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from headworks.connectors.csv_files.columns import Column
 from headworks.connectors.csv_files.layout import CsvOptions
 from headworks.errors import Refused
 from headworks.operations.exports import cells
@@ -38,8 +39,8 @@ def values(texts, **options):
     return [cell[3] for cell in read("time;v\n" + "".join(f"{T};{text}\n" for text in texts), key="a", **options)]
 
 
-def parquet(**columns):
-    pq.write_table(pa.table(columns), file := io.BytesIO())
+def parquet(*, int96=False, **columns):
+    pq.write_table(pa.table(columns), file := io.BytesIO(), use_deprecated_int96_timestamps=int96)
     return file.getvalue()
 
 
@@ -96,7 +97,14 @@ def test_time_formats(text, definition):
 
 @pytest.mark.parametrize(
     ("text", "pattern"),
-    [("2026030201", "%Y%m%d%H"), ("202603020100", "%Y%m%d%H%M"), ("20260302010000", "%Y%m%d%H%M%S")],
+    [
+        ("2026030201", "%Y%m%d%H"),
+        ("202603020100", "%Y%m%d%H%M"),
+        ("20260302010000", "%Y%m%d%H%M%S"),
+        ("2603020100", "%y%m%d%H%M"),
+        ("260302010000", "%y%m%d%H%M%S"),
+        ("02032026010000", "%d%m%Y%H%M%S"),
+    ],
 )
 def test_the_digits_of_a_date_are_not_read_as_a_unix_time(text, pattern):
     for content in (f"time;v\n{text};1\n", parquet(time=[int(text)], v=[1])):
@@ -104,6 +112,44 @@ def test_the_digits_of_a_date_are_not_read_as_a_unix_time(text, pattern):
             read(content, key="a")
         assert f"format={pattern}'" in refusal.value.hint
         assert read(content, key="a", fields=(f"time=time format={pattern}",)) == [("a", T_MS, "v", 1)]
+
+
+@pytest.mark.parametrize("number", [999_999_999, 639_028_224_000_000_000, 260_302_010_000.5])
+def test_an_early_unix_time_needs_its_unit(number):
+    with pytest.raises(Refused, match="Unix time"):
+        read(parquet(time=[number], v=[1]), key="a")
+    assert read("time;v\n999999999;1\n", key="a", fields=("time=time format=s",)) == [("a", 999_999_999_000, "v", 1)]
+
+
+def test_int96_times_need_a_zone():
+    content = parquet(int96=True, time=pa.array([T_MS], pa.timestamp("ms", "UTC")), v=[1])
+    with pytest.raises(Refused, match="INT96") as refusal:
+        read(content, key="a")
+    assert "'time=time zone=UTC'" in refusal.value.hint
+    assert read(content, key="a", fields=("time=time zone=UTC",)) == [("a", T_MS, "v", 1)]
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [
+        ("(3.75)", "leading minus"),
+        ("1,003.75-", "leading minus"),
+        ("3.75 m3", "remove units"),
+        ("<0.5", "remove units"),
+        ("-$3.75", "remove units"),
+        ("E01", "--null"),
+        ("-1.#IND", "--null"),
+    ],
+)
+def test_null_is_not_suggested_for_a_real_value(text, advice):
+    column = Column("v", None, (), is_string=False)
+    column.observe(2, "1.5")
+    column.observe(3, text)
+    for attempt in (column.choose_type, lambda: values(["1.5", text])):
+        with pytest.raises(Refused) as refusal:
+            attempt()
+        assert advice in refusal.value.hint
+        assert ("--null" in refusal.value.hint) == (advice == "--null")
 
 
 @pytest.mark.parametrize("options", [{"only": ("q=good",), "signals": "{key}.{field}"}, {"signals": "{key}/{field}"}])

@@ -30,6 +30,8 @@ COLUMNS_MAX = 20_000
 class CsvCells:
     """`progress` is the fraction that has been read."""
 
+    int96_names = frozenset[str]()
+
     def __init__(self, file: IO[bytes], options: CsvOptions) -> None:
         self._file, self._size_bytes = file, file.seek(0, os.SEEK_END)
         encoding = detect_encoding(file, options.encoding)
@@ -101,6 +103,7 @@ class ParquetCells:
     def __init__(self, file: IO[bytes]) -> None:
         self._reader = pq.ParquetFile(file, pre_buffer=False, buffer_size=1 << 16)
         self.names: list[str] = self._reader.schema_arrow.names
+        self.int96_names = frozenset(column.path for column in self._reader.schema if column.physical_type == "INT96")
         self.progress = 0.0
 
     def __iter__(self) -> Iterator[pa.Table]:

@@ -109,6 +109,9 @@ class _Export:
         self._options = options._replace(csv=options.csv._replace(delimiter=cells.delimiter))
         self._shape = ExportShape(cells.names, options, rules)
         time_rule = rules.get("time") or parse_rule("time", "")
+        if not time_rule.zone and (names := cells.int96_names.intersection(self._shape.time_columns)):
+            hint = f"declare the zone; Spark and Hive write UTC, so add --field 'time={min(names)} zone=UTC'"
+            raise Refused(f"{example(min(names))} has the type INT96, which may be UTC or local time", hint=hint)
         self._times = TimeParser(time_rule.zone or zone, time_rule.pattern)
         self._named = [rule for name, rule in rules.items() if name not in ("key", "time", "*")]
         self._default = rules.get("*") or (None if self._named else FieldRule("*", ()))

@@ -53,12 +53,12 @@ class ExportShape:
     def __init__(self, names: list[str], options: ExportOptions, rules: Mapping[str, FieldRule]) -> None:
         self._names, self._options = names, options
         self._pattern = _compiled(options.signals or "{field}")
-        self._time_columns = self._find_time(rules.get("time"))
+        self.time_columns = self._find_time(rules.get("time"))
         self._key_column = self._find_key(rules["key"].path[0] if "key" in rules else options.csv.key_column)
         self._filters = defaultdict[str, list[str]](list)
         for name, _, value in (text.partition("=") for text in options.only):
             self._filters[self._existing(name)].append(value)
-        used = {*self._time_columns, self._key_column, *self._filters, "__index_level_0__"}
+        used = {*self.time_columns, self._key_column, *self._filters, "__index_level_0__"}
         self._others = [name for name in names if name not in used]
         self.skipped = set[str]()
         self._value_column = ""
@@ -120,7 +120,7 @@ class ExportShape:
 
     def time_cells(self, cells: pa.Table) -> pa.Array:
         """A date and a time of day are joined by a space."""
-        parts = [cells[name] for name in self._time_columns]
+        parts = [cells[name] for name in self.time_columns]
         return pc.binary_join_element_wise(*map(_texts, parts), " ") if parts[1:] else parts[0].combine_chunks()
 
     def series(self, cells: pa.Table) -> list[tuple[str, ...]]:

@@ -20,12 +20,25 @@ from headworks.model.device_values import SECONDS_MAX, UNITS_PER_S, example, in_
 from headworks.operations.exports.cells import cast_at_once
 
 LATEST_MS = 2**62
-UNIX_S_MIN = 10**8  # a smaller number is a date such as 20260302, or the serial number of a spreadsheet
+UNIX_S_MIN = 10**9  # September 2001; an earlier result is more likely a date such as 260302080000, or .NET ticks
 CACHED_DAYS_MAX = 40_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MS = timedelta(milliseconds=1)
 _FORMAT_HINT = """declare the format, as in --field 'time=Date format="%d.%m.%Y %H:%M"'"""
-_DIGITS_OF_DATE = r"^(19[7-9]\d|20\d\d)(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])([01]\d|2[0-4])([0-5]\d){0,2}(\.\d*)?$"
+_DIGITS = {
+    "%Y": r"(19[7-9]\d|20\d\d)",
+    "%y": r"\d\d",
+    "%m": r"(0[1-9]|1[0-2])",
+    "%d": r"(0[1-9]|[12]\d|3[01])",
+    "%H": r"([01]\d|2[0-4])",
+    "%M": r"[0-5]\d",
+    "%S": r"[0-5]\d",
+}
+_COMPACT_PATTERNS = [
+    date + clock
+    for date in ("%Y%m%d", "%d%m%Y", "%m%d%Y", "%y%m%d", "%d%m%y", "%m%d%y")
+    for clock in ("", "%H", "%H%M", "%H%M%S")
+]
 Instants = tuple[pa.Array, pa.Array]  # in milliseconds; equal except in a repeated hour
 
 
@@ -50,6 +63,8 @@ class TimeParser:
         if not pa.types.is_timestamp(cells.type):
             texts = pc.utf8_trim_whitespace(cells.cast(pa.string()))
             self._check_texts(texts)
+            if self._pattern in _COMPACT_PATTERNS:
+                texts = _with_leading_zero(texts, self._pattern)
             if (cells := self._timestamps(texts)) is None:
                 return _as_arrays(list(map(self._parsed, texts.to_pylist())))
         times_ms = cells.cast(pa.timestamp("ms", cells.type.tz), safe=False).cast(pa.int64())
@@ -59,13 +74,12 @@ class TimeParser:
         """As a Unix time, 202603020800 would be in 1976."""
         if pc.equal(texts, "").true_count:
             raise _no_time()
-        first = texts[0].as_py()
-        if self._pattern or not re.match(_DIGITS_OF_DATE, first):
+        if self._pattern:
             return
-        if not pc.match_substring_regex(texts, _DIGITS_OF_DATE).false_count:
-            pattern = "%Y%m%d%H%M%S"[: len(first.partition(".")[0]) - 2]
-            hint = f"declare the format, as in --field 'time=Date format={pattern}', or a unit such as format=ms"
-            raise Refused(f"{example(first)} could be a date or a Unix time", hint=hint)
+        for pattern in _COMPACT_PATTERNS:
+            if _all_match(texts[:1], pattern) and _all_match(texts, pattern):
+                hint = f"declare the format, as in --field 'time=Date format={pattern}', or a unit such as format=s"
+                raise Refused(f"{example(texts[0].as_py())} could be a date or a Unix time", hint=hint)
 
     def _timestamps(self, texts: pa.Array) -> pa.Array | None:
         if self._pattern and self._pattern not in UNITS_PER_S:
@@ -83,7 +97,7 @@ class TimeParser:
 
         lowest, highest = pc.min_max(numbers).as_py().values()
         unit = self._pattern or unit_of(lowest)
-        if not self._pattern and lowest < UNIX_S_MIN:
+        if not self._pattern and lowest < UNIX_S_MIN * UNITS_PER_S[unit]:
             raise _not_unix_time(str(lowest))
         is_uniform = lowest >= 0 and highest < SECONDS_MAX * UNITS_PER_S[unit]
         return numbers.cast(pa.timestamp(unit, "UTC")) if is_uniform else None
@@ -137,6 +151,19 @@ class TimeParser:
         return (first - _EPOCH) // _MS, (second - _EPOCH) // _MS
 
 
+def _with_leading_zero(texts: pa.Array, pattern: str) -> pa.Array:
+    """A numeric column stores 01022026 as 1022026, which `strptime` would read as 10 February."""
+    if pattern.startswith("%Y"):
+        return texts
+    width = len(pattern.replace("%Y", "YYYY"))
+    return pc.replace_substring_regex(texts, rf"^(\d{{{width - 1}}})$", r"0\1")
+
+
+def _all_match(texts: pa.Array, pattern: str) -> bool:
+    digits = "".join(_DIGITS[directive] for directive in re.findall("%.", pattern))
+    return not pc.match_substring_regex(_with_leading_zero(texts, pattern), rf"^{digits}(\.\d*)?$").false_count
+
+
 def _as_arrays(pairs: list[tuple[int, int]]) -> Instants:
     return pa.array([first for first, _ in pairs], pa.int64()), pa.array([second for _, second in pairs], pa.int64())
 
@@ -151,4 +178,7 @@ def _skipped_time(error: ValueError) -> Refused:
 
 
 def _not_unix_time(text: str) -> Refused:
-    return Refused(f"{example(text)} is not a plausible Unix time", hint=_FORMAT_HINT)
+    hint = f"{_FORMAT_HINT}, or a unit such as format=s for Unix times before September 2001"
+    if re.fullmatch(r"\d{5}([.,]\d*)?", text):
+        hint = "if it is a spreadsheet's serial number, format the column as a date and export the file again"
+    return Refused(f"{example(text)} is not a plausible Unix time", hint=hint)
