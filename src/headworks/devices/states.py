@@ -19,7 +19,16 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from headworks.devices.intervals import TRANSIT_S, learning_s, overdue_after_s, usual_interval_s, with_proven_interval
+from headworks.devices.intervals import (
+    TRANSIT_S,
+    first_estimate_s,
+    learning_s,
+    overdue_after_s,
+    provisional_interval_s,
+    usual_interval_s,
+    with_earlier_evidence,
+    with_proven_interval,
+)
 from headworks.devices.labels import TopicLabels, field_labels
 from headworks.devices.readings import SHAPES_MAX, is_discrete, quality_of
 from headworks.foundation.durations import span
@@ -63,6 +72,7 @@ class StageDevices:
         self.overdue: dict[str, bool] = {}
         self.silent_together: set[str] = set()  # those of them since whose due time no device has sent anything
         self._resumed_s = -inf  # the end of such a silence
+        self._learned_s: dict[int, set[float]] | None = None  # the cache of `_learned_by_shape`
 
     @property
     def status(self) -> SourceStatus:
@@ -75,6 +85,7 @@ class StageDevices:
         if self.silent_together and update.records:
             self._resumed_s = update.sent_s
         self.evicted += self.latest.update([self._with_known_cadence(record) for record in update.records])
+        self._learned_s = None
         self.find_overdue()
 
     def device_keys(self) -> Iterable[str]:
@@ -132,11 +143,11 @@ class StageDevices:
         trusts_learning = self.settings.alerts_by_learned_interval and not (declared_s or self.status.is_exhaustive)
         if self.header.status is None or not (declared_s > 0 or trusts_learning):
             return
-        candidates = {
-            record.key
-            for record in self.latest
-            if now_s - record.stored_s > (declared_s or usual_interval_s(record.cadence) or inf) + TRANSIT_S
-        }
+        candidates = set[str]()
+        for record in self.latest:
+            expected_s = declared_s or usual_interval_s(record.cadence) or first_estimate_s(record.cadence)
+            if expected_s and now_s - record.stored_s > expected_s + TRANSIT_S:
+                candidates.add(record.key)
         connected_s = max(self.status.connected_s, self._resumed_s)
         heard_s = next((record.stored_s for record in reversed(self.latest)), -inf)
         for key in candidates.difference(self.status.faults):
@@ -177,11 +188,25 @@ class StageDevices:
         if status.reports_changes:
             return 0.0
         for record in reversed(records):
-            if learned_s := usual_interval_s(record.cadence):
-                is_periodic = status.every_s or record.cadence.repeats or not is_discrete(record)
-                if is_periodic:  # unlike a switch that has toggled at a steady pace
-                    return max(learned_s, status.every_s)
-        return status.every_s
+            if (learned_s := usual_interval_s(record.cadence)) and (status.every_s or not _is_switch(record)):
+                return max(learned_s, status.every_s)
+        return status.every_s or self._provisional_s(records)
+
+    def _provisional_s(self, records: Sequence[LatestRecord]) -> float:
+        """The peers of a device are those that send the same fields."""
+        for record in reversed(records):
+            interval_s = provisional_interval_s(record.cadence, self._learned_by_shape().get(record.shape, ()))
+            if interval_s and not _is_switch(record):
+                return interval_s
+        return 0.0
+
+    def _learned_by_shape(self) -> dict[int, set[float]]:
+        if self._learned_s is None:
+            self._learned_s = {}
+            for record in self.latest:
+                if interval_s := usual_interval_s(record.cadence):
+                    self._learned_s.setdefault(record.shape, set()).add(round(interval_s, 0))
+        return self._learned_s
 
     def _rule_limit_s(self, key: str) -> float:
         """The silence after which a rule raises an alarm for the device."""
@@ -197,7 +222,14 @@ class StageDevices:
         if not usual_interval_s(cadence) and (known_s := usual_interval_s(previous.cadence)):
             is_learning = record.stored_s - self.status.started_s < learning_s(known_s)
             cadence = previous.cadence if is_learning else cadence
+        if not usual_interval_s(cadence):
+            cadence = with_earlier_evidence(cadence, previous.cadence)
         return record if cadence is record.cadence else replace(record, cadence=cadence)
+
+
+def _is_switch(record: LatestRecord) -> bool:
+    """A switch reports only changes, even if it has toggled at a steady pace."""
+    return not record.cadence.repeats and is_discrete(record)
 
 
 def reading_state(device: DeviceState, quality: str, *, is_outdated: bool = False) -> DeviceState:

@@ -26,6 +26,7 @@ class Cadence(msgspec.Struct, frozen=True, array_like=True, gc=False):
     repeats: bool = False
     proven_s: float = 0.0  # the last interval that had the highest score; only the system process sets this and
     overruns: int = 0  # the number of times that the device was overdue since it last kept that interval
+    estimates: int = 0  # the number of times that a gap has replaced `interval_s`
 
 
 class DeviceFault(msgspec.Struct, frozen=True, omit_defaults=True):

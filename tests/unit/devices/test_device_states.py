@@ -125,6 +125,53 @@ def test_a_proven_interval_ends_when_the_device_is_repeatedly_slower(tmp_path: P
     assert round(plant.devices()[0].interval_s) == 60
 
 
+@pytest.mark.parametrize(
+    ("gaps_s", "peer", "state"),
+    [
+        ((2, 2, 2), "other", "stale"),
+        ((7, 60, 60, 60), "other", "stale"),
+        ((60,), "celsius", "stale"),
+        ((60,), "other", "good"),
+        ((20,), "celsius", "good"),
+        ((), "celsius", "good"),
+        ((300, 7, 60), "celsius", "good"),
+    ],
+    ids=["even", "retained", "like a peer", "other fields", "other gap", "one message", "irregular"],
+)
+def test_first_gaps_give_a_provisional_interval(tmp_path: Path, gaps_s: tuple[int, ...], peer: str, state: str) -> None:
+    plant = Plant(tmp_path)
+    for number, gap_s in enumerate((0, *gaps_s)):
+        plant.after(gap_s, new={"celsius": 180 + number})
+    plant.every_minute(peer={peer: 180})
+    assert plant.states() == [state, "good"]
+    assert plant.failures() == (["device:new"] if state == "stale" else [])
+
+
+@pytest.mark.parametrize("gaps_before", [3, 5], ids=["provisional", "learned"])
+@pytest.mark.parametrize("gaps_after", [0, 1, 2])
+def test_an_interval_survives_a_restart_and_a_late_return(tmp_path: Path, gaps_before: int, gaps_after: int) -> None:
+    plant = Plant(tmp_path)
+    for _ in range(1 + gaps_before):
+        plant.after(60, oven=180)
+    plant.start_stage()
+    plant.after(3600)
+    for _ in range(1 + gaps_after):
+        plant.after(60, oven=180)
+    plant.after(160)
+    assert plant.states() == ["stale"] and plant.failures() == ["device:oven"]
+
+
+def test_an_irregular_signal_gets_no_provisional_interval_after_a_restart(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    for gap_s in (0, 300, 7, 90):
+        plant.after(gap_s, setpoint=100 + gap_s)
+    plant.start_stage()
+    for number in range(4):
+        plant.after(2, setpoint=200 + number)
+    plant.after(3600)
+    assert plant.states() == ["good"]
+
+
 def test_switches_bursts_and_irregular_events_are_never_stale(tmp_path: Path) -> None:
     plant, chance = Plant(tmp_path), random.Random(1)
     for number in range(50):
