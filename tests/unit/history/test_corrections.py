@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 from headworks.errors import Conflict, Corrupt, NotFound, Refused, Unavailable
@@ -345,3 +346,43 @@ def test_a_crash_at_any_step_leaves_the_history_before_or_after_the_change(histo
         image.check(*(after if is_committed else before))
         image.stage.close()
     assert outcomes == {False, True}
+
+
+def test_changed_days_stay_sorted_and_absorb_only_small_files(history, monkeypatch):
+    monkeypatch.setattr(day_files, "REWRITE_ROWS", 0)
+    rows = [row(key, 1, v=1) for key in "mnopqz"]
+    history.load(*rows)
+    (large,) = history.files().items()
+    for key in "cab":
+        rows.append(row(key, 1, v=2))
+        history.load(rows[-1])
+    assert large in history.files().items()
+    history.change(Update(keys("n", "o"), {"key": "if(key = 'n', 'y', 'x')"}))
+    history.undo(5)
+    stored = [pq.read_table(path)["key"].to_pylist() for path in sorted(history.path.glob("*.parquet"))]
+    assert stored == [sorted(keys) for keys in stored] and len(stored) <= 2
+    history.check(*rows)
+
+
+def test_a_load_can_be_undone_without_hard_links_and_across_several_files(history, monkeypatch):
+    def refuse(*_):
+        raise PermissionError
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "link", refuse)
+        history.load(row("a", 1, v=1))
+    monkeypatch.setattr(day_files, "GROUP_ROWS", 2)
+    monkeypatch.setattr(day_files, "FILE_GROUPS_MAX", 1)
+    history.load(*(row(key, 2, v=1) for key in "abc"))
+    assert len(history.files()) == 3
+    history.undo(2)
+    history.undo(1)
+    assert not history.rows() and not history.files()
+
+
+def test_a_change_keeps_the_record_of_a_missing_file(history):
+    history.load(*(row("a", day, v=1) for day in (1, 2, 3)))
+    history.archive(row("a", 4, v=1))
+    sorted(history.path.glob("s+*.parquet"))[1].unlink()
+    history.load(row("b", 3, v=1))
+    assert "are missing" in history.snapshot().warning
