@@ -59,6 +59,8 @@ def _new_uses(unit: UnitSpec) -> Iterator[UsedSetting]:
         yield UsedSetting("proxy with data or exclusive", "0.3.0")
     if unit.stage is not None and re.search(r"(?i)\bcounter_delta\s*\(", unit.stage.sql):
         yield UsedSetting("counter_delta", "0.4.0")
+        if "'resets'" in unit.stage.sql:
+            yield UsedSetting("counter_delta with 'resets'", "0.5.0")
     if unit.stage is not None and _has_integer_division(unit.stage.rule.sql if unit.stage.rule else unit.stage.sql):
         yield UsedSetting("the operator //", "0.5.0")
     if unit.stage is not None:

@@ -1,7 +1,8 @@
 """Turns the readings of a cumulative counter, such as an energy meter, into increases. Pure.
 
 One reading cannot distinguish a reset from a glitch. So a reading that does not continue the series is a *suspect*,
-and the next one decides: it either continues the old series, or confirms the new one.
+and the next one decides: it either continues the old series, or confirms the new one. A counter that is declared to
+reset needs no confirmation; see `advance_resetting`.
 
 Read next: `records/sql/counters.py`.
 """
@@ -9,11 +10,13 @@ Read next: `records/sql/counters.py`.
 from __future__ import annotations
 
 from decimal import Decimal
+from enum import Enum, auto
 from typing import NamedTuple
 
 ELAPSED_S_MIN = 1.0  # readings that arrive together may have nearly the same timestamp
 LEAP_FACTOR = 100  # without `max_rate`, a leap is this much faster than the counter has ever been
 DIP_MS_MAX = 300_000  # a slight fall that lasts longer is not a burst of redelivered readings
+RESET_DIVISOR = 10  # a counter that resets has done so if it falls by this part of its value
 
 
 class Reading(NamedTuple):
@@ -24,7 +27,10 @@ class Reading(NamedTuple):
 
 
 class CounterState(NamedTuple):
-    """All increases up to `accepted` have been returned. `newest` is the last reading that was not late."""
+    """All increases up to `accepted` have been returned. `newest` is the last reading that was not late.
+
+    Older versions reject a stored state with more fields.
+    """
 
     accepted: Reading
     newest: Reading
@@ -40,12 +46,29 @@ class CounterLimits(NamedTuple):
     rollover: float | None = None
 
 
+class Guess(Enum):
+    """An interpretation of readings that the counter's declaration does not establish."""
+
+    RESET = auto()  # a fall restarted the count
+    ROLLOVER = auto()  # a fall wrapped, without a `max_rate` to confirm it
+    ZERO = auto()  # a fall to 0 was ignored
+    DIP = auto()  # another fall was ignored
+    OUTLIER = auto()  # a reading was ignored that no reset explains
+    RECOVERY = auto()  # a return to the level before a reset cancelled that reset
+    LEAP = auto()  # a rise far beyond the counter's pace was counted
+
+
 class Step(NamedTuple):
-    """The effect of a reading. `has_gap`: an unexplained change was discarded, so the total may be too low."""
+    """The effect of a reading. `has_gap`: an unexplained change was discarded, so the total may be too low.
+
+    `before_reset` belongs to the state of a counter that resets, and is the reading before its last reset.
+    """
 
     state: CounterState
     increase: float | None = None
     has_gap: bool = False
+    guess: Guess | None = None
+    before_reset: Reading | None = None
 
 
 def advance(state: CounterState | None, reading: Reading, limits: CounterLimits) -> Step:
@@ -60,15 +83,16 @@ def advance(state: CounterState | None, reading: Reading, limits: CounterLimits)
     if increase is not None and not may_be_glitch:
         is_large = increase >= accepted.value / 2
         if not (is_large and _is_leap(state, reading, increase, limits)):
-            return _accept(state, accepted, reading, increase)
+            return _accept(state, accepted, reading, increase, _guess_of_rise(state, reading, limits))
     if suspect is None or (since_suspect := _increase(suspect, reading, limits)) is None:
         keeps_jumping = suspect is not None and accepted.value < suspect.value < reading.value
-        return Step(state._replace(newest=reading, suspect=reading), has_gap=keeps_jumping)
+        guess = None if suspect is None or keeps_jumping else _guess_of_glitch(accepted, suspect)
+        return Step(state._replace(newest=reading, suspect=reading), has_gap=keeps_jumping, guess=guess)
     is_dip = accepted.value / 2 <= suspect.value < accepted.value
     if since_suspect == 0 or (is_dip and reading.time_ms - suspect.time_ms < DIP_MS_MAX):
-        return Step(state._replace(newest=reading))
+        return Step(state._replace(newest=reading), guess=Guess.ZERO if reading.value == 0 else None)
     if increase is not None and suspect.value < accepted.value < reading.value:  # a leap after a glitch
-        return Step(state._replace(newest=reading, suspect=reading))
+        return Step(state._replace(newest=reading, suspect=reading), guess=_guess_of_glitch(accepted, suspect))
     is_reset = suspect.value < accepted.value / 2
     zero = Reading(accepted.time_ms, 0)
     if (
@@ -76,14 +100,75 @@ def advance(state: CounterState | None, reading: Reading, limits: CounterLimits)
         and _increase(zero, reading, limits) is not None
         and not _is_leap(state, reading, reading.value, limits)
     ):
-        return _accept(state, zero, reading, reading.value)
+        return _accept(state, zero, reading, reading.value, Guess.RESET)
     return _accept(state, suspect, reading, since_suspect)._replace(has_gap=True)
 
 
-def _accept(state: CounterState, since: Reading, reading: Reading, increase: float) -> Step:
+def advance_resetting(
+    state: CounterState | None, before_reset: Reading | None, reading: Reading, max_rate: float | None
+) -> Step:
+    """Like `advance`, for a counter that is declared to reset: a fall by a tenth or more restarts from zero."""
+    limits = CounterLimits(max_rate)
+    if state is None or reading == state.newest:
+        return advance(state, reading, limits)._replace(before_reset=before_reset)
+    accepted = state.accepted
+    zero = Reading(accepted.time_ms, 0)
+    fall = _sum(accepted.value, -reading.value)
+    is_reset = fall > 0 and Decimal(repr(fall)) * RESET_DIVISOR >= Decimal(repr(accepted.value))
+    if is_reset and _increase(zero, reading, limits) is not None:
+        return _accept(state, zero, reading, reading.value)._replace(before_reset=accepted)
+    if before_reset is not None and (rest := _recovered_increase(state, before_reset, reading, limits)) is not None:
+        return _accept(state, accepted, reading, rest, Guess.RECOVERY)
+    if (increase := _increase(accepted, reading, limits)) is None:
+        step = advance(state, reading, limits)
+    elif max_rate is None and _exceeds_pace(state, reading):
+        step = _accept(state, accepted, reading, increase, Guess.LEAP)
+    else:
+        step = _accept(state, accepted, reading, increase, _guess_of_rise(state, reading, limits))
+    return step._replace(guess=Guess.OUTLIER if step.guess is Guess.DIP else step.guess, before_reset=before_reset)
+
+
+def _recovered_increase(
+    state: CounterState, before_reset: Reading, reading: Reading, limits: CounterLimits
+) -> float | None:
+    """The uncounted increase if a counter leaps back to its old level, as when a restarted device reloads its total."""
+    accepted = state.accepted
+    if reading.value <= accepted.value or (increase := _increase(before_reset, reading, limits)) is None:
+        return None
+    rest = max(_sum(increase, -accepted.value), 0)
+    if limits.max_rate is None:
+        is_abrupt = _exceeds_pace(state, reading) and reading.value - accepted.value > LEAP_FACTOR * rest
+    else:
+        is_abrupt = _increase(accepted, reading, limits) is None and increase < before_reset.value
+    return rest if is_abrupt else None
+
+
+def _exceeds_pace(state: CounterState, reading: Reading) -> bool:
+    """Whether a counter that has risen before now rises by far more, and far faster, than ever."""
+    usual = max(state.peak_increase, state.peak_rate * _elapsed_s(state.accepted, reading))
+    return 0 < LEAP_FACTOR * usual < reading.value - state.accepted.value
+
+
+def _guess_of_rise(state: CounterState, reading: Reading, limits: CounterLimits) -> Guess | None:
+    """The guess behind a reading that continues the series."""
+    accepted, suspect = state.accepted, state.suspect
+    if suspect is not None:
+        any_rate = CounterLimits(rollover=limits.rollover)
+        if _increase(accepted, suspect, any_rate) is None or _increase(suspect, reading, any_rate) is None:
+            return _guess_of_glitch(accepted, suspect)
+    return Guess.ROLLOVER if reading.value < accepted.value and limits.max_rate is None else None
+
+
+def _guess_of_glitch(accepted: Reading, ignored: Reading) -> Guess:
+    if ignored.value > accepted.value:
+        return Guess.OUTLIER
+    return Guess.DIP if ignored.value else Guess.ZERO
+
+
+def _accept(state: CounterState, since: Reading, reading: Reading, increase: float, guess: Guess | None = None) -> Step:
     peak_increase = max(state.peak_increase, increase)
     peak_rate = max(state.peak_rate, increase / _elapsed_s(since, reading))
-    return Step(CounterState(reading, reading, None, peak_increase, peak_rate), increase)
+    return Step(CounterState(reading, reading, None, peak_increase, peak_rate), increase, guess=guess)
 
 
 def _is_leap(state: CounterState, reading: Reading, increase: float, limits: CounterLimits) -> bool:

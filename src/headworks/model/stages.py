@@ -164,7 +164,7 @@ class TargetState(msgspec.Struct, frozen=True):
     counts: RecordCounts | None = None  # None from a stage that has kept running through an update
     missed: dict[str, int] = {}  # the input that a live source has missed, by cause
     missed_warning: str = ""  # the recent part of it, if that is significant
-    advice: str = ""  # not a condition: a doubtful result of the file's version, or a server's harmless revision
+    advice: str = ""  # not a condition: a result that may be wrong, or a server's harmless revision
     is_device_warning: bool = False  # `warning` only sums up devices that have conditions of their own
 
 

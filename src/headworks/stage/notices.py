@@ -10,9 +10,13 @@ NOTICES_MAX, SHOWN_MAX = 100, 3
 
 
 class Notices:
-    """One thread adds, and any may read. A subject keeps its first text, so repeats cause no new reports."""
+    """One thread adds, and any may read. A subject keeps its first text, so repeats cause no new reports.
 
-    def __init__(self) -> None:
+    `more` is the format for the number of warnings that are not shown.
+    """
+
+    def __init__(self, more: str = "and {} more") -> None:
+        self._more = more
         self._entries = dict[str, tuple[str, float]]()
 
     def add(self, subject: str, text: str) -> None:
@@ -29,4 +33,4 @@ class Notices:
 
     def __str__(self) -> str:
         texts = [text for text, until in list(self._entries.values()) if until > time.monotonic()]
-        return "; ".join(texts[:SHOWN_MAX] + [f"and {len(texts) - SHOWN_MAX} more"] * (len(texts) > SHOWN_MAX))
+        return "; ".join(texts[:SHOWN_MAX] + [self._more.format(len(texts) - SHOWN_MAX)] * (len(texts) > SHOWN_MAX))

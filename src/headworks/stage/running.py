@@ -22,7 +22,7 @@ from headworks.model.stages import STAGE_VARIABLE, StageSpec, TargetState, group
 from headworks.native import signals
 from headworks.native.clocks import reload_time_zone
 from headworks.native.polling import is_readable, ready
-from headworks.records.sql.divisions import split_advice
+from headworks.records.sql.advice import split_advice
 from headworks.records.sql.statements import stage_query_problem
 from headworks.stage import incidents, memory
 from headworks.stage.assemble import deliveries_of

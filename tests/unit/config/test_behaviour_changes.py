@@ -127,6 +127,12 @@ CASES = [
     ("3.5", rule("when: scrap / total > 0.05"), rule("when: scrap > 5, message: '{scrap} / h'")),
     ("3.5", rule("when: a > 5, until: a / b < 1"), rule("when: a > 5, until: a < 1")),
     ("3.5", converter("select wh / 1000 as kwh from records"), converter("select wh as kwh from records")),
+    ("each guess", query("select counter_delta(n) as n from records"), query("select n from records")),
+    (
+        "`time_weighted_avg`",
+        query("select time_weighted_avg(n, time) as n from records", "window: 1h"),
+        query("select avg(n) as n from records", "window: 1h"),
+    ),
     ("`#N/A`", stage(LISTED), stage(MODBUS % "")),
     ("`Multiplier`", stage(LISTED), stage(MODBUS % "")),
     ("`--from`", "zone: Europe/Berlin", service("zone: Europe/Berlin")),

@@ -5,14 +5,19 @@ from __future__ import annotations
 import json
 import random
 
+import msgspec
 import pytest
 
+from headworks.config.required_format import required_format
+from headworks.model.home_format import FORMATS
 from headworks.model.stages import StageSpec, StateSpec
+from headworks.records.sql.advice import split_advice
 from headworks.records.sql.statements import stage_query_problem
 from headworks.stage.assemble import transform_of
 from headworks.stage.transforms import late_keys
 from headworks.stage.transforms.state_store import StateStore
 from headworks.streams.log.record_batch import Record
+from support.config import loaded_from
 
 START_S = 1_700_000_000
 DIFFERENCE = "select kwh - previous.kwh as used from records where used is not null"
@@ -74,7 +79,85 @@ CASES = {
 def test_counter_increases_are_computed(arguments, readings, expected):
     transform = stage(query(arguments))
     result = feed(transform, *readings)
-    assert (repr(used(result)), result.failed, transform.warning) == (repr(expected), {}, "")
+    conditions, _ = split_advice(transform.warning)
+    assert (repr(used(result)), result.failed, conditions) == (repr(expected), {}, "")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "readings", "undeclared", "finding", "declared"),
+    [
+        ("kwh", [0, 1, 1, 0, 0, 1, 1, 0, 0, 1, 1, 0, 0, 1, 2], 2, "fell to 0", 5),
+        ("kwh", [0, 500, 0, 0, 500], 500, "fell to 0", 1000),
+        ("kwh", [0, 500, 500, 0, 0, 500, 500, 0, 0, 520, 520, 0, 0, 480, 480, 0, 0, 500], 1020, "fell to 0", 2500),
+        ("kwh", [5000, 5001, 0, 1, 5004, 5005], 5006, "counted as a reset", 5),
+        ("kwh, null, 65536", [50000, 50010, 50020, 4, 14, 24], 15560, "counted as a rollover", 44),
+    ],
+)
+def test_a_misjudged_reset_is_reported_and_can_be_declared(arguments, readings, undeclared, finding, declared):
+    transform = stage(query(arguments))
+    assert sum(used(feed(transform, *readings))) == undeclared
+    conditions, advice = split_advice(transform.warning)
+    assert not conditions and "`kwh` of 'm'" in advice and finding in advice and "'resets'" in advice
+    assert sum(used(feed(stage(query("kwh, 'resets'")), *readings))) == declared
+
+
+@pytest.mark.parametrize(
+    ("arguments", "readings", "expected", "finding"),
+    [
+        ("kwh", [0, 0, 5, 5, 900], [0, 5, 0, 895], ""),
+        ("kwh", [5000, 5001, 9001, 13001], [1, 8000], ""),
+        ("kwh, 1, 65536", [65530, 0, 6], [12], ""),
+        ("kwh", [500, 0, 0], [], "fell to 0"),
+        ("kwh", [500, 490, 501], [1], "fell, which was ignored"),
+        ("kwh", [500, 490, 480], [], "fell, which was ignored"),
+        ("kwh, 1", [500, 9999, 501], [1], "implausible reading"),
+        ("kwh", [(2, 502), (1, 501), (0, 500)], [], "late readings"),
+        ("kwh, 'resets'", [0, 100, 90, 0, 0, 7], [100, 90, 0, 0, 7], ""),
+        ("kwh, null, 'resets'", [0.3, 0.27], [0.27], ""),
+        ("kwh, 'resets'", [500, 501, 0, 510], [1, 0, 510], "far faster"),
+        ("kwh, 'resets'", [(0, 7), (1, 3), (1, 3), (2, 4)], [3, 1], ""),
+        ("kwh, 'resets'", [100, 91, 101], [1], "implausible reading"),
+        ("kwh, 'resets'", [100, *range(91, 98)], [5, 1], "was not counted"),
+        ("kwh, 'resets'", [1, 2, 900], [1, 898], "far faster"),
+        ("kwh, 'resets'", [5000, 5001, 0, 5002], [1, 0, 1], "level before a reset"),
+        ("kwh, 1, 'resets'", [5000, 0, 1, 5004], [0, 1, 3], "level before a reset"),
+        ("kwh, 1, 'resets'", [10, 9999, 11, 2], [1, 2], "implausible reading"),
+        ("kwh, 1, 'resets'", [5000, 2000, 2002], [2], "was not counted"),
+    ],
+)
+def test_only_guesses_are_reported(arguments, readings, expected, finding):
+    transform = stage(query(arguments))
+    assert used(feed(transform, *readings)) == expected
+    assert finding in transform.warning if finding else not transform.warning
+
+
+def test_readings_that_the_stage_skips_as_late_are_reported():
+    transform = stage(query(), late="skip")
+    feed(transform, (2, 502), (1, 501))
+    assert "'m' had late readings" in transform.warning
+
+
+def test_advice_about_many_keys_is_bounded_and_no_condition():
+    transform = stage(query())
+    records = [Record(b"a; %d" % key, b'{"kwh": %d}' % kwh, (), 0) for key in range(150) for kwh in (9, 0, 9)]
+    transform.apply("a", 0, records)
+    conditions, advice = split_advice(transform.warning)
+    assert not conditions and "and 97 more" in advice and len(advice) < 600
+
+
+def test_stored_counters_keep_their_released_layout():
+    store = StateStore("sql")
+    time_ms = START_S * 1000
+    released = [0, time_ms, None, None, {"kwh": [[time_ms, 100], [time_ms, 100], None, 0.0, 0.0]}]
+    store.put(b"m", msgspec.msgpack.encode(released))
+    assert used(feed(stage(query("kwh, 'resets'"), store), (1, 3))) == [3]
+    assert len(msgspec.msgpack.decode(store.entries[b"m"])[4]["kwh"]) == 5
+
+
+@pytest.mark.parametrize(("arguments", "version"), [("kwh, 1", "0.4.0"), ("kwh, 'resets'", "0.5.0")])
+def test_older_versions_refuse_a_counter_that_resets(tmp_path, arguments, version):
+    text = f'platform: p\ntopics: {{a: {{}}}}\nstages: {{s: {{from: a, to: b, sql: "{query(arguments)}"}}}}'
+    assert required_format([loaded_from(tmp_path, text).spec])[0] == FORMATS[version]
 
 
 @pytest.mark.parametrize(
@@ -134,9 +217,14 @@ def test_a_dead_letter_leaves_the_counter_unchanged(sql, reading, reason):
     assert reason in result.failed[1] and used(result) == [3]
 
 
-@pytest.mark.parametrize("arguments", ["", "a, 1, 2, 3"])
+@pytest.mark.parametrize("arguments", ["", "a, 1, 2, 3", "a, 1, 2, 'resets'"])
 def test_the_number_of_arguments_is_validated(arguments):
     assert "wrong number of arguments" in stage_query_problem(query(arguments))[0]
+
+
+@pytest.mark.parametrize("arguments", ["a, 'reset'", "a, 'RESETS'", "a, 'resets', 2"])
+def test_the_declaration_of_resets_is_validated(arguments):
+    assert "invalid string argument" in stage_query_problem(query(arguments))[0]
 
 
 @pytest.mark.parametrize("more", [0, 50], ids=["singly", "batch"])

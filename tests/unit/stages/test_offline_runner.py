@@ -10,6 +10,7 @@ from headworks.errors import Refused
 from headworks.model.alert_rules import RuleSpec
 from headworks.model.specs import TopicSchema, TopicSpec
 from headworks.model.stages import StageSpec
+from headworks.records.sql.advice import split_advice
 from headworks.stage.offline.runner import OfflineStage, Runner
 from headworks.streams.log.record_batch import Record
 
@@ -120,3 +121,33 @@ def test_time_weighted_means_are_computed(arguments, readings, means):
         stage("steps", "means", f"select time_weighted_avg({arguments}) as n from records", window_s=60),
     ]
     assert [mean for _, mean in results(run(stages, readings), "means")] == means
+
+
+def warning_of(offline_stage, records):
+    with closing(Runner([offline_stage], lambda _: None)) as runner:
+        runner.publish("in", records)
+        runner.finish()
+        return runner.warnings.get(offline_stage.name, "")
+
+
+@pytest.mark.parametrize(
+    ("sql", "is_reported"),
+    [
+        ("select key, time_weighted_avg(n, time) as n from records group by key", True),
+        ("select time_weighted_avg(n, time) as n from records group by key", True),
+        ("select key, time_weighted_avg(n, time) as n from records where key = 'busy' group by key", False),
+        ("select key, avg(n) as n from records group by key", False),
+    ],
+)
+def test_the_skipped_windows_of_a_time_weighted_mean_are_advice(sql, is_reported):
+    busy = [reading(at_s, 1)._replace(key=b"busy") for at_s in (0, 60, 120, 180)]
+    warning = warning_of(stage("in", "means", sql, window_s=60), [*busy, reading(30, 1), reading(190, 0)])
+    assert split_advice(warning) == ("", warning) and "busy" not in warning
+    assert ("'m' from 2026-01-01T00:01:00+00:00 to 2026-01-01T00:03:00+00:00" in warning) == is_reported
+
+
+@pytest.mark.parametrize(("factor", "day", "is_reported"), [(24, 297, True), (24, 296, False), (100, 297, False)])
+def test_a_query_that_assumes_24_hours_is_reported_on_a_longer_day(factor, day, is_reported):
+    daily = stage("in", "volumes", f"select {factor} * time_weighted_avg(n, time) as n from records", window_s=86400)
+    warning = warning_of(daily._replace(env={"TZ": "Europe/Berlin"}), [reading(day * 86400, 10)])
+    assert ("has 25 hours" in warning) == is_reported

@@ -16,7 +16,8 @@ from headworks.model.alert_rules import RuleSpec
 from headworks.model.specs import PlatformSpec, TopicSchema, TopicSpec
 from headworks.model.stages import StageSpec
 from headworks.records.conversion import RecordConverter
-from headworks.records.sql.divisions import divides, split_advice
+from headworks.records.sql.advice import split_advice
+from headworks.records.sql.divisions import divides
 from headworks.records.sql.lookups import LookupTables
 from headworks.records.sql.record_query import BATCH_RECORDS_MIN, RecordQuery
 from headworks.records.sql.statements import query_problem

@@ -273,6 +273,16 @@ CHANGES = {  # by the release that made them
             units(affected.archives_topic),
         ),
         BehaviourChange(
+            "counters",
+            "`counter_delta` reports each guess, without an alert. If a counter is reset, add the argument 'resets'.",
+            units(lambda unit: affected.query_matches(unit, r"\bcounter_delta\b")),
+        ),
+        BehaviourChange(
+            "time-weighted means",
+            "a stage reports the windows that `time_weighted_avg` skips, without an alert. For totals, use a report.",
+            units(lambda unit: affected.query_matches(unit, r"\btime_weighted_avg\b")),
+        ),
+        BehaviourChange(
             "spreadsheet errors",
             "the next apply or deployment refuses a list with a value such as `#N/A` in a setting.",
             units(affected.has_lists),

@@ -11,18 +11,22 @@ from collections.abc import Mapping, Sequence
 from math import inf
 from typing import Any
 
-from headworks.model.counters import CounterLimits, CounterState, Reading, Step, advance
+from headworks.model.counters import CounterLimits, CounterState, Reading, Step, advance, advance_resetting
 from headworks.model.device_values import compared_number, example, is_placeholder
 from headworks.records.event_order import is_late
-from headworks.records.sql.state import COUNTER_DELTA
+from headworks.records.sql.state import COUNTER_DELTA, RESETS
 
 
 class Counters:
-    """The counters of one query. The caller sets `states` to those of a record's key, and afterwards reads `steps`."""
+    """The counters of one query.
+
+    The caller sets `states` and `before_resets` to those of a record's key, and afterwards reads `steps`.
+    """
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = names
         self.states: Mapping[str, CounterState] = {}
+        self.before_resets: Mapping[str, Reading] = {}
         self.begin(0)
 
     def begin(self, time_ms: int) -> None:
@@ -32,15 +36,18 @@ class Counters:
         self.was_late = False
         self.failure = ""
 
-    def delta(self, number: int, value: Any, max_rate: Any = None, rollover: Any = None) -> float | None:
+    def delta(self, number: int, value: Any, *settings: Any) -> float | None:
         """The implementation of the function. `number` identifies the call."""
+        resets = settings[-1:] == (RESETS,)
         try:
-            return self._delta(self._names[number], _number(value), CounterLimits(_limit(max_rate), _limit(rollover)))
+            reading = _number(value)
+            limits = CounterLimits(*map(_limit, settings[:-1] if resets else settings))
+            return self._delta(self._names[number], reading, limits, resets=resets)
         except ValueError as error:
             self.failure = f"{COUNTER_DELTA}: {error}"
             raise
 
-    def _delta(self, name: str, value: float | None, limits: CounterLimits) -> float | None:
+    def _delta(self, name: str, value: float | None, limits: CounterLimits, *, resets: bool) -> float | None:
         if value is None or not 0 <= value < inf:
             return None
         if limits.rollover is not None and value > limits.rollover:
@@ -50,7 +57,12 @@ class Counters:
             if state is not None and is_late(self._time_ms, state.newest.time_ms):
                 self.was_late = True
                 return None
-            step = self.steps[name] = advance(state, Reading(self._time_ms, value), limits)
+            reading = Reading(self._time_ms, value)
+            if resets:
+                step = advance_resetting(state, self.before_resets.get(name), reading, limits.max_rate)
+            else:
+                step = advance(state, reading, limits)
+            self.steps[name] = step
         elif step.state.newest.value != value:
             raise ValueError("one record has several readings; give each its own key in an earlier stage")
         return step.increase

@@ -16,6 +16,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
+from headworks.records.sql.advice import Remedy, advice
 from headworks.records.sql.aggregates import original_name
 from headworks.records.sql.state import without_counter_references
 from headworks.records.sql.syntax import KEYWORDS, TOKEN
@@ -23,7 +24,6 @@ from headworks.records.sql.text import normalized
 
 WATCHED_CHARS_MAX = 4000  # of a division with its operands, which its test repeats
 LABEL_CHARS_MAX = 80
-_ADVICE = "dropped a remainder (set `version: 2` to keep it, or write `//` to drop it)"
 _MARK = "*integer*/"  # after `//`, it turns the second slash into a comment
 _TIGHTER = {".", "collate", "||", "->", "->>"}
 _MULTIPLICATIVE = {"*", "/", "//", "%"}
@@ -60,13 +60,6 @@ def compilable(sql: str) -> str:
 def column_name(column: str) -> str:
     """The name of a result column without an alias, as the user wrote its expression."""
     return original_name(column).replace(f"//{_MARK}", "//")
-
-
-def split_advice(warning: str) -> tuple[str, str]:
-    """Separate a stage's warnings from the advice to raise the version, which must not make the stage unhealthy."""
-    parts = warning.split("; ")
-    advice = [part for part in parts if part.endswith(_ADVICE)]
-    return "; ".join(part for part in parts if part not in advice), "; ".join(advice)
 
 
 class Divisions:
@@ -127,7 +120,7 @@ class Divisions:
         quotient, label = f"({dividend}) / ({divisor})", _label(sql[start:end])
         if operator.word == "/":
             condition = f"typeof({quotient}) = 'integer' and ({dividend}) % ({divisor})"
-            warning = f"{label} {_ADVICE}"
+            warning = advice(f"{label} dropped a remainder", Remedy.KEEP_REMAINDER)
         else:
             condition = f"{quotient} <> cast({quotient} as integer)"
             warning = f"{label} kept a remainder, because `//` truncates only integers; use trunc(a / b)"

@@ -19,7 +19,11 @@ from headworks.records.sql.text import quoted_name, tokens_of
 
 PREVIOUS, LAST_OUTPUT = STATE_TABLES = ("previous", "last_output")
 COUNTER_DELTA = "counter_delta"
+RESETS = "resets"  # as the last argument of `counter_delta`, it declares that the counter resets
 _COUNTER = "headworks_counter"  # the table of the references to counters
+_COUNTER_FORMS = (
+    f"{COUNTER_DELTA}(reading [, max_rate [, rollover]]) or {COUNTER_DELTA}(reading [, max_rate], '{RESETS}')"
+)
 _TABLE_ORDER = (*STATE_TABLES, _COUNTER)
 _NAME = r"`(?:[^`]|``)*`|\[[^\]]*\]|[^\W\d]\w*"
 _TABLES = "|".join(STATE_TABLES)
@@ -33,6 +37,16 @@ _SYNTAX = re.compile(
 def without_counter_references(column: str) -> str:
     """The name of a result column without an alias, as the user wrote its expression."""
     return re.sub(rf"{_COUNTER}\.\d+, ", "", column)
+
+
+def _has_misplaced_string(terms: list[str]) -> bool:
+    """Whether the arguments of a counter, each followed by a comma, have 'resets' misspelled or before the last."""
+    for index, term in enumerate(terms[1:-1], 1):
+        is_argument = terms[index - 1] == terms[index + 1] == ","
+        is_declaration = term == f"'{RESETS}'" and index == len(terms) - 2
+        if is_argument and term.casefold().startswith("'reset") and not is_declaration:
+            return True
+    return False
 
 
 class StateReferences:
@@ -83,7 +97,9 @@ class StateReferences:
         call = "".join(token if token[0] == "'" else token.strip().casefold() for token in tokens_of(arguments))
         terms = [*terms_of(call), ","]
         if not call or terms.count(",") > 3:
-            self.problem = f"wrong number of arguments; write {COUNTER_DELTA}(reading [, max_rate [, rollover]])"
+            self.problem = f"wrong number of arguments; write {_COUNTER_FORMS}"
+        elif _has_misplaced_string(terms):
+            self.problem = f"invalid string argument; write {_COUNTER_FORMS}"
         name = "".join(terms[: terms.index(",")])
         while name in self._calls.values():
             name += "#"

@@ -22,6 +22,7 @@ from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.rules.alert_rule import AlertRule
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.transform import Result, Transform
+from headworks.stage.windowing.skipped_periods import SkippedPeriods
 from headworks.stage.windowing.window_buffer import WindowBuffer
 from headworks.stage.windowing.window_grid import grid_of
 from headworks.stage.windowing.windows import Windows
@@ -140,6 +141,7 @@ class WindowStep:
         self._query = WindowQuery(spec.sql, edition=spec.edition)
         self._grid = grid_of(spec.window_s, env)
         self._windows = Windows(self._grid, round(spec.late_s * 1000), {})
+        self._skipped = SkippedPeriods(spec.sql, self._grid)
         self._buffer = WindowBuffer()
         self._schema = schema
         self._input_at_ms = 0
@@ -147,7 +149,7 @@ class WindowStep:
     @property
     def warning(self) -> str:
         """See `Transform`."""
-        return "; ".join(self._query.warnings)
+        return "; ".join(filter(None, (*self._query.warnings, str(self._skipped))))
 
     def apply(self, partition: int, records: list[Record], now_ms: int | None) -> Processed:
         """Add records to their windows."""
@@ -183,6 +185,7 @@ class WindowStep:
         processed = Processed([], [])
         if failed:
             processed.rejected.extend((record, failed[at]) for at, record in self._numbered(end_ms) if at in failed)
+        self._skipped.observe(start_ms, end_ms, results, self._buffer.records(end_ms))
         self._buffer.remove(end_ms)
         for result in results:
             if fault := schema_fault(self._schema, result):
@@ -192,7 +195,7 @@ class WindowStep:
         return processed
 
     def _numbered(self, end_ms: int) -> Iterator[tuple[int, Record]]:
-        return enumerate(record for _, records in self._buffer.read(end_ms) for record in records)
+        return enumerate(self._buffer.records(end_ms))
 
     def close(self) -> None:
         """Discard the open windows."""

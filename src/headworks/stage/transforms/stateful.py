@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 
 from headworks.errors import Conflict, Refused
-from headworks.model.counters import CounterState
-from headworks.model.device_values import example
+from headworks.model.counters import CounterState, Reading
 from headworks.model.field_types import FieldTypes
 from headworks.model.positions import Position
 from headworks.model.record_counts import Outcome
@@ -30,6 +29,7 @@ from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
+from headworks.stage.transforms.counter_advice import CounterAdvice, counter_label
 from headworks.stage.transforms.late_keys import LateKeys
 from headworks.stage.transforms.state_store import Checkpoint, StateStore, remember_changelog
 from headworks.stage.transforms.transform import Result, Sql, Transform
@@ -121,6 +121,7 @@ class KeyState(msgspec.Struct, array_like=True, gc=False):
     previous: Record | None
     last_output: Record | None
     counters: dict[str, CounterState] | None = None
+    before_resets: dict[str, Reading] | None = None  # by counter; older versions ignore further fields here
 
 
 _decode, _encode = msgspec.msgpack.Decoder(KeyState).decode, msgspec.msgpack.Encoder().encode
@@ -136,6 +137,7 @@ class StatefulSql(Sql):
         self._expire_ms = spec.expire_s * 1000 or float("inf")
         self._skips_late = spec.late == "skip"
         self._late_keys = LateKeys(self._notices)
+        self._counter_advice = CounterAdvice()
         self._swept_bytes = dict[int, int]()  # by partition: the size after its last sweep
 
     def apply(self, _: str, partition: int, records: Sequence[Record]) -> Result:
@@ -193,10 +195,13 @@ class StatefulSql(Sql):
             state = self._state(partition, record) or KeyState(partition, 0, None, None)
             if self._skips_late and is_late(max(record.timestamp_ms, order_ms(record)), state.time_ms):
                 self._late_keys.observe(record.key or b"", is_late=True)
+                if has_counters:
+                    self._counter_advice.add_late(record.key)
                 outcomes.setdefault("late", []).append(number)
                 continue
             if has_counters:
                 query.counters.states = state.counters or {}
+                query.counters.before_resets = state.before_resets or {}
             try:
                 results = query.apply(record, state.previous, state.last_output)
             except Refused as error:
@@ -209,20 +214,36 @@ class StatefulSql(Sql):
             if self._skips_late or has_counters:
                 self._late_keys.observe(record.key or b"", is_late=query.counters.was_late)
             time_ms = state.time_ms if query.counters.was_late else record.timestamp_ms  # or the key might expire
-            counters = self._advanced(query.counters, record) if has_counters else None
-            state = KeyState(partition, time_ms, record if keeps_input else None, last_output, counters)
+            state = KeyState(partition, time_ms, record if keeps_input else None, last_output)
+            if has_counters:
+                state.counters, state.before_resets = self._advanced(query.counters)
+                self._report_guesses(query.counters, record.key)
             self._store.put(record.key or b"", None if record.value is None else _encode(state))
         return Result(outputs, failed, outcomes)
 
-    def _advanced(self, counters: Counters, record: Record) -> dict[str, CounterState]:
-        """The counters of a key after the query has run on its record."""
+    def _advanced(self, counters: Counters) -> tuple[dict[str, CounterState], dict[str, Reading] | None]:
+        """The `counters` and `before_resets` of a key after the query has run on its record."""
         states = {name: state for name, state in counters.states.items() if name in self._query.state.counters}
+        before_resets = {name: reading for name, reading in counters.before_resets.items() if name in states}
         for name, step in counters.steps.items():
             states[name] = step.state
+            if step.before_reset is None:
+                before_resets.pop(name, None)
+            else:
+                before_resets[name] = step.before_reset
+        return states, before_resets or None
+
+    def _report_guesses(self, counters: Counters, key: bytes | None) -> None:
+        if counters.was_late:
+            self._counter_advice.add_late(key)
+        for name, step in counters.steps.items():
+            if step.guess is not None:
+                self._counter_advice.add_guess(name, key, step.guess)
             if step.has_gap:
-                key = example((record.key or b"").decode(errors="replace"))
-                self._notices.add("gap", f"an implausible change of the counter `{name}` of {key} was not counted")
-        return states
+                remedy = "check the device, and `max_rate` and 'resets' in counter_delta"
+                self._notices.add(
+                    "gap", f"an implausible change of {counter_label(name, key)} was not counted; {remedy}"
+                )
 
     def _state(self, partition: int, record: Record) -> KeyState | None:
         if (stored := self._store.entries.get(record.key or b"")) is None:
@@ -246,4 +267,4 @@ class StatefulSql(Sql):
 
     @property
     def warning(self) -> str:
-        return "; ".join(filter(None, (super().warning, str(self._notices))))
+        return "; ".join(filter(None, (super().warning, str(self._notices), str(self._counter_advice))))

@@ -46,6 +46,11 @@ class WindowBuffer:
             for partition, data in self._database.execute(query, (end_ms,)):
                 yield partition, _decode(bytes(cramjam.lz4.decompress_block(data)))
 
+    def records(self, end_ms: int) -> Iterator[Record]:
+        """Like `read`, without the partitions."""
+        for _, records in self.read(end_ms):
+            yield from records
+
     def remove(self, end_ms: int) -> int:
         """Discard a window and return its number of records."""
         with _storage_errors():

@@ -26,6 +26,7 @@ from headworks.stage.route import Route
 from headworks.stage.transforms.transform import Unchanged
 from headworks.stage.windowing.barrier import pause
 from headworks.stage.windowing.barrier_setup import barrier_of
+from headworks.stage.windowing.skipped_periods import SkippedPeriods
 from headworks.stage.windowing.window_buffer import WindowBuffer
 from headworks.stage.windowing.window_grid import grid_of
 from headworks.stage.windowing.windows import SET_BACK_MS_MIN, Mark, Windows, split_mark
@@ -52,6 +53,7 @@ class WindowDelivery(Delivery):
         self._route, self._query = route, WindowQuery(route.spec.sql, edition=route.spec.edition)
         self.delay_s += route.spec.window_s + route.spec.late_s + ends.every_s
         self._grid = grid_of(route.spec.window_s, os.environ)
+        self._skipped = SkippedPeriods(route.spec.sql, self._grid)
         self._late_ms = round(route.spec.late_s * 1000)
         self._barrier, self._buffer = barrier_of(route, ends.source), WindowBuffer()
         self._timeline = timeline_of(os.environ.get("HEADWORKS_HOME", ""))
@@ -68,7 +70,7 @@ class WindowDelivery(Delivery):
 
     @property
     def warning(self) -> str:
-        warnings = [super().warning, *self._query.warnings]
+        warnings = [super().warning, *self._query.warnings, str(self._skipped)]
         if (group := self._awaited) and time.monotonic() - self._unblocked_at > BLOCKED_S:
             stage = stage_of_group(group).removeprefix("main.")
             warnings.append(f"windows stay open until the upstream stage {stage} has caught up (group {group})")
@@ -249,6 +251,7 @@ class WindowDelivery(Delivery):
             records, failed = self._query.run(self._decoded(end_ms, undecodable), start_ms, end_ms)
             if failed := failed | undecodable:
                 self._reject_failed(end_ms, failed)
+            self._skipped.observe(start_ms, end_ms, records, self._buffer.records(end_ms))
             results += records
             closed, filtered = self._buffer.remove(end_ms), self._query.filtered
             delivered = closed - filtered - len(failed)
