@@ -73,6 +73,7 @@ nav:
       - topics/query.md
       - topics/history.md
       - topics/corrections.md
+      - topics/reports.md
   - Pipelines:
       - pipelines/stages.md
       - pipelines/cookbook.md

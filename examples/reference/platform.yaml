@@ -63,6 +63,32 @@ dashboards:                     # pages of the web console
       - {value: running, labels: line=2, words: [stopped, running]}
       - {trend: celsius, compare: [{field: setpoint}]}
 
+shifts: {day: "06:00", night: "18:00"}   # each lasts until the next begins
+reports:                        # totals from a topic's history; see `hw report`
+  pumping:
+    title: Pumping by shift
+    topic: plc.raw
+    keys: "pump-*"              # or names, or csv:pumps.csv
+    labels: line=2
+    by: [line]
+    per: shift
+    period: 7d                  # the default range
+    day_starts: "06:00"
+    hold: 5m                    # how long a reading is valid
+    measures:
+      kwh: {increase: kwh, resets: false, rollover: 65536, max_rate: 0.1, unit: kWh, decimals: 1}
+      litres: {integral: flow, time_unit: 1s, key: "pump-1*", hold: forever}
+      hours: {time_in: running}
+      starts: {starts: running}
+      mean: {mean: celsius}
+      coldest: {min: celsius}
+      hottest: {max: celsius}
+      meter: {last: kwh}
+      dosed: {sum: dose}
+      doses: {count: dose}
+    sql: select *, kwh / hours as kw from cells
+    to: smtp://mail.example.org?to=energy@example.org
+
 volumes:                        # named storage, used as ${volume:NAME}
   exports:
     size: null                  # a plain directory; a size such as 20GB is enforced after `sudo hw volume apply`

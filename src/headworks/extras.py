@@ -22,6 +22,7 @@ MODULES = {  # of the extras that belong to no connector
     "patroni": ("patroni", "etcd", "psycopg"),
     "query": ("duckdb", "pyarrow"),
     "redis": ("redis",),
+    "reports": ("duckdb", "pyarrow", "xlsxwriter"),
     "zookeeper": ("kazoo", "puresasl"),
 }
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import json
 import math
-import re
 import sys
 import tempfile
 from decimal import Decimal
@@ -15,14 +14,13 @@ from headworks.cli.context import CliContext, is_terminal, print_lines
 from headworks.cli.text import cells
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
+from headworks.foundation.spreadsheet_text import escape_formula
 from headworks.operations.query.engine import NESTED, Result
 
 ROWS_MAX, CHARACTERS_MAX = 100_000, 32_000_000  # of a table or JSON result
 PADDING_MAX = 80
 _INTEGERS = {sign + kind for sign in ("", "u") for kind in ("tinyint", "smallint", "integer", "bigint", "hugeint")}
 _NUMBERS = {*_INTEGERS, "float", "double", "decimal"}
-# Spreadsheets in many locales split cells at semicolons or tabs, and then ignore the quotes of a later field.
-_FORMULA = re.compile(r'(^|[;\t\r\n])(?=(?:[^\S\t\r\n]|["\x00])*[-=+@\uff1d\uff0b\uff0d\uff20])')
 
 
 def print_csv(result: Result) -> None:
@@ -30,20 +28,16 @@ def print_csv(result: Result) -> None:
     numeric = [kind in _NUMBERS for kind in result.types]
     with tempfile.TemporaryFile("w+", encoding="utf-8", newline="") as spool:
         writer = csv.writer(spool)
-        writer.writerow(map(_escape_formula, result.names))
+        writer.writerow(map(escape_formula, result.names))
         for row in result.rows:
             writer.writerow(
-                [text if is_number else _escape_formula(text) for text, is_number in zip(row, numeric, strict=True)]
+                [text if is_number else escape_formula(text) for text, is_number in zip(row, numeric, strict=True)]
             )
         spool.seek(0)
         if is_terminal(sys.stdout):
             print_lines(escape_controls(line.rstrip("\r\n")) for line in spool)
         else:
             sys.stdout.buffer.writelines(line.encode() for line in spool)
-
-
-def _escape_formula(text: str | None) -> str | None:
-    return text and _FORMULA.sub(r"\1'", text)
 
 
 def show(cli: CliContext, result: Result) -> None:

@@ -30,7 +30,7 @@ READ_ONLY = frozenset({
     "stage try", "status", "store get", "store ls", "store watch", "test", "topic describe", "topic export",
     "topic lag", "topic limits", "topic ls", "topic tail", "validate", "values get", "values ls", "values watch",
     "values devices",
-    "version", "versions", "volume ls", "why", "topic history",
+    "version", "versions", "volume ls", "why", "topic history", "report",
 })  # fmt: skip
 # The endpoints that these call record their changes. For any other change, they call `record_change`.
 RECORDED_BY_API = frozenset({

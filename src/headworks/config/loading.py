@@ -39,6 +39,7 @@ from headworks.config.building.host_checks import Checks, check_host
 from headworks.config.building.outbound import build_outbound
 from headworks.config.building.policies import time_zone
 from headworks.config.building.proxy import detect_stateful
+from headworks.config.building.reports import build_reports, build_shifts
 from headworks.config.building.stages import check_stages, with_commit_interval, with_wiring
 from headworks.config.building.topics import build_topics, check_partitions, check_shared_topics
 from headworks.config.building.values import build_values
@@ -68,6 +69,7 @@ from headworks.model.dashboards import DashboardSpec
 from headworks.model.digests import config_digest
 from headworks.model.limits import DISK_LIMIT_MIN, NAME
 from headworks.model.replication import Definition
+from headworks.model.reports import ReportSpec, ShiftSpec
 from headworks.model.specs import (
     AlertSettings,
     BrokerSpec,
@@ -208,6 +210,8 @@ class Loading:
         self.alerts = AlertSettings()
         self.outbound = OutboundSettings()
         self.dashboards: tuple[DashboardSpec, ...] = ()
+        self.shifts: tuple[ShiftSpec, ...] = ()
+        self.reports: tuple[ReportSpec, ...] = ()
         self.disk_limit: int | None = None
         self.commit_interval_s: float | None = None
         self.apps_directory = ""
@@ -284,7 +288,7 @@ class Loading:
         spec = msgspec.structs.replace(spec, console=console, disk_limit_bytes=self.disk_limit, zone=self.zone)
         spec = msgspec.structs.replace(spec, apps_directory=self.apps_directory, broker=self.broker, pools=self.pools)
         spec = msgspec.structs.replace(spec, outbound=self.outbound, dashboards=self.dashboards)
-        spec = with_listed_labels(spec)
+        spec = with_listed_labels(msgspec.structs.replace(spec, shifts=self.shifts, reports=self.reports))
         spec = with_behaviours(msgspec.structs.replace(spec, edition=self.editions[MAIN]))
         spec = msgspec.structs.replace(spec, digest=config_digest(spec))
         warnings = tuple(sorted(self.report.warnings))
@@ -357,6 +361,8 @@ class Loading:
             _note_literal_passwords(_mapping(rest.get("backup")).only(["to"]), self.report)
             self.outbound = build_outbound(declared, settings.outbound, self.checks)
             self.console = build_console(declared, settings.console)
+            self.shifts = build_shifts(declared, settings.shifts)
+            self.reports = build_reports(declared, settings.reports)
             self.dashboards = build_dashboards(declared, settings.dashboards)
             self.streams = build_streams(declared, settings.engines.streams, self.checks)
             self.store = build_store(declared, settings.engines.store, self.checks)

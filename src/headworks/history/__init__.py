@@ -8,8 +8,10 @@ days.py           sorts its rows day by day; `record_sort.py` sorts records
 coverage.py       the gaps of a history; `topic_coverage.py` has those of the topic
 inferred_gaps.py  notices files that were deleted or moved; `overlap.py` finds their records in the topic
 topic_chunks.py   reads the topic
+database.py       a DuckDB session for the expressions of users
 files/            the file formats, merging and expiry
 changes/          loads and corrections
+reports/          totals per period
 """
 
 import os

@@ -31,6 +31,7 @@ from headworks.model.alerts import Alert
 from headworks.model.dashboards import DashboardSpec
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY, request_in, split_app_key
 from headworks.model.releases import Deployment, Release
+from headworks.model.reports import ReportSpec, ShiftSpec
 from headworks.model.specs import (
     AlertSettings,
     BrokerSpec,
@@ -66,6 +67,8 @@ class AppliedConfig(msgspec.Struct, frozen=True):
     dashboards: tuple[DashboardSpec, ...] = ()
     zone: str = "UTC"
     edition: int = 1
+    shifts: tuple[ShiftSpec, ...] = ()
+    reports: tuple[ReportSpec, ...] = ()
 
 
 def _platform_settings(source: AppliedConfig | PlatformSpec) -> dict[str, Any]:

@@ -22,6 +22,7 @@ from headworks.model.edge_access import UnitAccess
 from headworks.model.placement import Here, Needs, NodeChoice
 from headworks.model.provisions import Binding, Provision
 from headworks.model.proxy import ServiceProxy
+from headworks.model.reports import ReportSpec, ShiftSpec
 from headworks.model.resource_limits import ResourceLimits
 from headworks.model.stages import StageSpec
 from headworks.model.triggers import Condition, Cron, Trigger
@@ -508,6 +509,8 @@ class PlatformSpec(msgspec.Struct, frozen=True):
     dashboards: Annotated[tuple[DashboardSpec, ...], Since("0.4.0", restarts=False, ignorable=True)] = ()
     # the `version` of platform.yaml or, in a release, of app.yaml
     edition: Annotated[int, Since("0.5.0", restarts=False, ignorable=False)] = 1
+    shifts: Annotated[tuple[ShiftSpec, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
+    reports: Annotated[tuple[ReportSpec, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
 
     def service_of(self, unit: UnitSpec) -> UnitSpec | None:
         """The main unit of the recipe that defines this unit. Companions are named `SERVICE-SUFFIX`."""

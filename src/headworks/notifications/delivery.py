@@ -28,7 +28,7 @@ class Undelivered(Error):
         self.is_refusal = is_refusal
 
 
-def deliver(attempt: Callable[[float], None], limit_s: float) -> None:
+def deliver(attempt: Callable[[float], None], limit_s: float, subject: str = "alert") -> None:
     """Call `attempt(timeout)` until it succeeds. Raises its last error when no time is left for another attempt."""
     deadline, failures = time.monotonic() + limit_s, 0
     while True:
@@ -38,5 +38,5 @@ def deliver(attempt: Callable[[float], None], limit_s: float) -> None:
             failures += 1
             wait_s = max(error.wait_s, backoff_s(failures, FIRST_WAIT_S, LONGEST_WAIT_S))
             if not error.again or time.monotonic() + wait_s >= deadline:
-                raise Undelivered(f"cannot deliver the alert: {error.message}", hint=error.hint) from None
+                raise Undelivered(f"cannot deliver the {subject}: {error.message}", hint=error.hint) from None
             time.sleep(wait_s)

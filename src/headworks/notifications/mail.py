@@ -1,4 +1,4 @@
-"""Sends an alert by SMTP.
+"""Sends an alert or a report by SMTP.
 
 The server accepts or rejects each recipient separately, so a retry goes only to the rejected ones.
 """
@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator
 from contextlib import closing, contextmanager, suppress
 from email.message import EmailMessage
 from email.utils import formatdate, make_msgid
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 from headworks.errors import Refused
 from headworks.foundation.outbound import DIRECT, Outbound
@@ -26,11 +26,34 @@ AUTH_CONTINUE, AUTH_SUCCEEDED = 334, 235
 LOGIN_RETRY_S = 900.0  # frequent attempts with a wrong password can lock the account
 
 
+class Attachment(NamedTuple):
+    """A file in a mail."""
+
+    name: str
+    media_type: str
+    content: bytes
+
+
+class Letter(NamedTuple):
+    """The content of a mail. `html` is an alternative to the text."""
+
+    subject: str
+    text: str
+    html: str = ""
+    attachments: tuple[Attachment, ...] = ()
+
+
 class Mail:
     """One message to several addresses."""
 
     def __init__(
-        self, server: MailServer, sender: str | None, to: tuple[str, ...], alert: Alert, *, outbound: Outbound = DIRECT
+        self,
+        server: MailServer,
+        sender: str | None,
+        to: tuple[str, ...],
+        content: Alert | Letter,
+        *,
+        outbound: Outbound = DIRECT,
     ) -> None:
         self._outbound = outbound  # only its CAs apply
         sender = sender or f"headworks@{socket.gethostname()}"
@@ -39,15 +62,19 @@ class Mail:
                 hint = "use a plain address such as ops@example.org, and repeat --to for each recipient"
                 raise Refused(f"cannot send mail to or from {address!r}", hint=hint)
         self._server, self._sender, self._to, self.pending = server, sender, to, list(to)
-        body = text_of(alert)
+        letter = content if isinstance(content, Letter) else Letter(content.subject, text_of(content))
         self._message = EmailMessage()
-        self._message["Subject"] = alert.subject
+        self._message["Subject"] = letter.subject
         self._message["From"] = sender
         self._message["To"] = ", ".join(to)
         self._message["Date"] = formatdate(localtime=True)
         self._message["Message-ID"] = make_msgid(domain=sender.rpartition("@")[2] or None)
         self._message["Auto-Submitted"] = "auto-generated"  # suppresses automatic replies
-        self._message.set_content(body, cte=None if body.isascii() else "quoted-printable")
+        self._message.set_content(letter.text, cte=None if letter.text.isascii() else "quoted-printable")
+        if letter.html:
+            self._message.add_alternative(letter.html, subtype="html", cte="quoted-printable")
+        for name, media_type, data in letter.attachments:
+            self._message.add_attachment(data, *media_type.split("/"), filename=name)
 
     @property
     def accepted_by(self) -> frozenset[str]:

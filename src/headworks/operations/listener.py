@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import Protocol
 
@@ -13,6 +14,7 @@ from headworks.foundation.control_characters import (
 from headworks.names import instance_of, short, split_node
 
 OUTPUT_LINES_MAX = 5  # output lines shown for a failed run
+PROGRESS_INTERVAL_S = 3.0
 LINE_CHARS_MAX = 500  # characters per line
 
 
@@ -61,3 +63,16 @@ def state_phrase(state: str) -> str:
     Unlike `Status.phrase`, this is cheap to import and accepts states from other versions.
     """
     return {"failed": "failed", "backoff": "is in backoff"}.get(state, f"is {state}")
+
+
+class ThrottledProgress:
+    """Reports a line every few seconds, so that a quick operation prints none."""
+
+    def __init__(self, report: Reporter) -> None:
+        self._report, self._reported_at, self._last = report, time.monotonic(), ""
+
+    def __call__(self, text: str) -> None:
+        """Report the current step if a line is due."""
+        if text != self._last and time.monotonic() - self._reported_at >= PROGRESS_INTERVAL_S:
+            self._reported_at, self._last = time.monotonic(), text
+            self._report(text)

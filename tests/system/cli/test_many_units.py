@@ -36,7 +36,7 @@ CHANGING = (
 DATA = (
     "topic produce readings 7", "topic ls", "topic lag", "stage try copy", "values set level 7", "values ls",
     "store put /user/level 7", "store ls", "secret set key --generate", "secret ls", "secret rm key",
-    "query 'from readings'",
+    "query 'from readings'", "report",
 )  # fmt: skip
 RELEASES = (
     "deploy ../one --release 1", "deploy ../two --release 2", "releases shop", "rollback shop", "upgrade shop 2",

@@ -9,7 +9,7 @@
   set:
     {platform: other, zone: Europe/Berlin, vars: {v: b}, env: {A: b}, env_file: a.env, include: more.yaml, pools: {p: 2},
      shared_topics: [], apps_directory: /srv/apps, disk_limit: 50GB, commit_interval: 7s, classes: {c: {nice: 2}},
-     version: 2}
+     version: 2, shifts: {day: "06:00"}}
   as: {vars: command, include: services.more, commit_interval: to, classes: nice}
 - {section: Engines, at: engines, set: {streams: "kafka://k:9092", store: "postgresql://u@db/s", values: "redis://r:6379"}}
 - {section: Streams, at: engines.streams, with: {servers: "k:9092"}, set: {servers: "l:9092"}}
@@ -69,6 +69,27 @@
   file: {dashboards: {d: {panels: [{topic: t, trend: c}]}}}
   with: {field: e}
   set: {field: f, topic: u, key: k, labels: a=b, title: T, unit: K}
+- section: ReportSettings
+  at: reports.r
+  file: {shifts: {a: "06:00"}}
+  with: {topic: t, hold: 5m, measures: {m: {sum: v}}}
+  set:
+    {title: T, topic: u, keys: k, labels: a=b, by: shift, per: shift, period: 1d, day_starts: "06:00", hold: forever,
+     measures: {n: {sum: v}}, sql: from cells, to: "smtp://h?to=a@b"}
+- section: ReportMeasure
+  at: reports.r.measures.m
+  file: {reports: {r: {topic: t, hold: 5m}}}
+  with: {increase: v}
+  set: {increase: w, key: k, hold: 1m, unit: K, decimals: 0, resets: true, rollover: 10, max_rate: 1}
+- {section: ReportMeasure, at: reports.r.measures.m, file: &report {reports: {r: {topic: t, hold: 5m}}}, with: {integral: v}, set: {integral: w, time_unit: 1s}}
+- {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {mean: v}, set: {mean: w}}
+- {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {min: v}, set: {min: w}}
+- {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {max: v}, set: {max: w}}
+- {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {time_in: v}, set: {time_in: w}}
+- {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {starts: v}, set: {starts: w}}
+- {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {last: v}, set: {last: w}}
+- {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {sum: v}, set: {sum: w}}
+- {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {count: v}, set: {count: w}}
 - {section: MachineHealth, at: health, set: {enabled: false, disk: 50%, memory: 50%, cpu: 50%, patience: 1m, folders: /srv}}
 - {section: OutboundConnections, at: outbound, with: {proxy: "http://p:1"}, set: {proxy: "http://p:2", no_proxy: a.example, ca: a.pem}}
 - section: Topic

@@ -8,6 +8,7 @@ import shutil
 from contextlib import closing
 from datetime import UTC, datetime
 from decimal import Decimal
+from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -386,3 +387,21 @@ def test_a_change_keeps_the_record_of_a_missing_file(history):
     sorted(history.path.glob("s+*.parquet"))[1].unlink()
     history.load(row("b", 3, v=1))
     assert "are missing" in history.snapshot().warning
+
+
+def test_every_staged_file_is_synced_before_the_commit(history, monkeypatch):
+    synced, unsynced, rename = set(), [], os.rename
+
+    def observed_rename(source, target):
+        if str(target).endswith(".committed"):
+            paths = [Path(source), *Path(source).rglob("*")]
+            unsynced.append([path.name for path in paths if path.stat().st_ino not in synced])
+        rename(source, target)
+
+    history.load(row("a", 1, v=1), row("b", 1, v=2))
+    history.archive(row("a", 2, v=3))
+    for name in ("fsync", "fdatasync"):
+        monkeypatch.setattr(os, name, lambda fd: synced.add(os.fstat(fd).st_ino))
+    monkeypatch.setattr(os, "rename", observed_rename)
+    history.change(Update(keys("a"), {"v": "v * 2"}))
+    assert unsynced == [[]]

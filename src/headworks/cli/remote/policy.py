@@ -30,7 +30,7 @@ RULES = {
     **_rules("health, next, console, query, topic ls, topic lag, topic tail, values ls, values get", "viewer"),
     **_rules("values devices", "viewer"),
     **_rules("alert ls, alert history, alert silences, node ls, service ls, volume ls, topic describe", "viewer"),
-    **_rules("topic history", "viewer"),
+    **_rules("topic history, report", "viewer"),
     **_rules("alert show", "viewer"),
     **_rules("alert ack, alert note, alert silence, alert unsilence", "responder"),
     **_rules("alert retire, topic redrive, topic reset", "operator"),
@@ -60,6 +60,7 @@ ADMIN_PARAMETERS = {
     "topic tail": ("group", "converted"),  # these commit offsets and run code
     "topic redrive": ("skip_undeliverable",),  # this discards records
     "upgrade": ("installed",),
+    "report": ("send",),
 }
 SERVER_PARAMETERS = {"metrics": ("listen",), "stage try": ("edited", "compare", "save"), "up": ("foreground",)}
 PACKAGE_PARAMETERS = {"plugin add": "package", "self-update": "source", "upgrade": "app"}  # a name or a path
@@ -75,6 +76,7 @@ STDIN_COMMANDS = ("exec", "service exec", "session", "top", "secret set", "secre
 PRIVILEGED_READERS = (
     "plan",
     "query",
+    "report",
     "topic ls",
     "topic lag",
     "topic tail",

@@ -20,7 +20,7 @@ from headworks.operations.platform_zone import PlatformZone, zone_of
 if TYPE_CHECKING:  # these need an extra
     from headworks.history.changes.edits import Edit
     from headworks.history.files.journal import Journal
-    from headworks.operations.topics.history_changes import ThrottledProgress
+    from headworks.operations.listener import ThrottledProgress
 
 _ASSIGNMENT = re.compile(r'\s*(?:"((?:[^"]|"")+)"\s*|([^=]+))=(.*\S)\s*', re.DOTALL)
 
@@ -74,7 +74,7 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
 
     _check_usage(choice)
     require_query_extra(cli, "correct the history")
-    from headworks.operations.topics.history_changes import ThrottledProgress
+    from headworks.operations.listener import ThrottledProgress
 
     period = period_of(history_zone(cli), choice["start"], choice["end"])
     run_change(cli, name, partial(_edit, choice, period), choice, ThrottledProgress(cli.message))
@@ -120,7 +120,7 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
     from headworks.history.changes.load import Load
     from headworks.operations.exports.readings import Exports
     from headworks.operations.exports.shapes import ExportOptions
-    from headworks.operations.topics.history_changes import ThrottledProgress
+    from headworks.operations.listener import ThrottledProgress
 
     zone, progress = history_zone(cli), ThrottledProgress(cli.message)
     choice["csv"] = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from fnmatch import fnmatchcase
+from typing import Literal
 
-from headworks.config.building.declared import Declared
+from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.schema.alerts import Alerts
 from headworks.errors import Refused
 from headworks.model.specs import AlertRoute, AlertSettings
-from headworks.notifications.destinations import APPRISE, WebDestination, parse_destination
+from headworks.notifications.destinations import APPRISE, MailDestination, WebDestination, parse_destination
 
 HEARTBEAT_S_MIN = 1.0
 DESTINATIONS_MAX = 20
@@ -20,7 +21,7 @@ _LITERAL_CREDENTIAL = re.compile(r"^[^/]*//[^/?#:]*:(?![^/?#]*\$\{)[^/?#]+@|#(?:
 
 def build_alerts(declared: Declared, settings: Alerts) -> AlertSettings:
     """The URLs keep their `${secret:…}` and `${file:…}`."""
-    to = tuple(_url(declared, text, "to", number) for number, text in enumerate(settings.to))
+    to = tuple(destination_url(declared, text, ("alerts", "to", number)) for number, text in enumerate(settings.to))
     if len(set(to)) < len(to):
         declared.refuse(("alerts", "to"), "duplicate destination", "list each URL once")
     routes = tuple(_route(declared, settings, number, to) for number in range(len(settings.routes)))
@@ -31,13 +32,13 @@ def build_alerts(declared: Declared, settings: Alerts) -> AlertSettings:
         declared.refuse(("alerts", "to"), f"too many destinations (the limit is {DESTINATIONS_MAX})")
     if settings.heartbeat_every < HEARTBEAT_S_MIN:
         declared.refuse(("alerts", "heartbeat_every"), "the heartbeat interval must be at least 1s")
-    heartbeat = _url(declared, settings.heartbeat, "heartbeat") if settings.heartbeat else ""
-    return settings.to_spec(AlertSettings, to=to, heartbeat=heartbeat, routes=routes)
+    heartbeat = settings.heartbeat and destination_url(declared, settings.heartbeat, ("alerts", "heartbeat"), "web")
+    return settings.to_spec(AlertSettings, to=to, heartbeat=heartbeat or "", routes=routes)
 
 
 def _route(declared: Declared, settings: Alerts, number: int, unfiltered: tuple[str, ...]) -> AlertRoute:
     route, path = settings.routes[number], ("alerts", "routes", number)
-    to = tuple(_url(declared, text, "routes", number, "to", index) for index, text in enumerate(route.to))
+    to = tuple(destination_url(declared, text, (*path, "to", index)) for index, text in enumerate(route.to))
     if not to:
         declared.refuse((*path, "to"), "a route needs a destination")
     if set(to) & set(unfiltered):
@@ -50,8 +51,8 @@ def _route(declared: Declared, settings: Alerts, number: int, unfiltered: tuple[
     return AlertRoute(to, tuple(route.severity), tuple(route.rules), route.escalate_after, tuple(route.labels))
 
 
-def _url(declared: Declared, written: str, *key: str | int) -> str:
-    path = ("alerts", *key)
+def destination_url(declared: Declared, written: str, path: KeyPath, only: Literal["web", "mail", ""] = "") -> str:
+    """Validate the URL of a destination, which `only` restricts to one kind."""
     url = declared.text(written, *path, secrets=True).strip()
     if _REFERENCE.match(url):  # the secret holds the URL
         return url
@@ -64,8 +65,11 @@ def _url(declared: Declared, written: str, *key: str | int) -> str:
         declared.refuse(path, message, "run `hw secret set NAME`, and write ${secret:NAME} in its place")
         return url
     try:
-        if not isinstance(parse_destination(_REFERENCE.sub("1", url)), WebDestination) and key == ("heartbeat",):
+        destination = parse_destination(_REFERENCE.sub("1", url))
+        if only == "web" and not isinstance(destination, WebDestination):
             raise Refused("the heartbeat needs an HTTP URL", hint="write https://HOST/PATH")
+        if only == "mail" and not isinstance(destination, MailDestination):
+            raise Refused("a report needs a mail URL", hint="write smtp://HOST?to=ADDRESS")
     except Refused as error:
         declared.refuse(path, error.message, error.hint)
     return url

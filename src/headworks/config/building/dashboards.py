@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from headworks.config.building.declared import Declared
+from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.schema.dashboards import ComparedField, Dashboard, DashboardPanel
 from headworks.model.dashboards import (
     COMPARED_MAX,
@@ -21,7 +21,6 @@ from headworks.model.stages import is_topic
 
 PERIOD_S_MIN, PERIOD_S_MAX = 60, 366 * 86_400
 KIND_KEYS = {"value": ("decimals", "words"), "trend": ("compare",)}  # each kind of panel, and the keys that only it has
-KeyPath = tuple[str | int, ...]
 
 
 def build_dashboards(declared: Declared, dashboards: Mapping[str, Dashboard]) -> tuple[DashboardSpec, ...]:

@@ -26,6 +26,7 @@ from headworks.model.proxy import PORT_VARIABLE
 from headworks.model.specs import Kind
 from headworks.schedules.calendar import Blackout, Calendar, begins_with_date, blackouts, dates, weekdays
 
+KeyPath = tuple[str | int, ...]
 _SHELL_SYNTAX = regex(r"\$[A-Z_]+|~/.*|&&|\|\|?|;|>>?|<|2>&1|\$\(.+\)|`\w+`?", re.ASCII)
 _DASH = regex(r"[–—][\w–—].*", re.DOTALL)
 _INVISIBLE = regex("[\u200b\u2060\ufeff]")

@@ -100,10 +100,10 @@ def _devices(
     entries = [declared.text(entry, "hosts", index) for index, entry in enumerate(settings.hosts)]
     validate = partial(_validate_devices, address, hosts, fields)
     if len(entries) == 1 and re.search(r"(?i)^csv:|^xlsx:(?!\d+(/\d+)?$)|\.(csv|xlsx)$", entries[0]):
-        return read_rows(declared, "hosts", entries[0], hosts, validate)
+        return read_rows(declared, ("hosts",), entries[0], hosts, validate)
     findings = Findings("`hosts`", "item")
     rows = validate({number: _entry(entry, hosts) for number, entry in enumerate(entries, 1)}, findings)
-    report(declared, "hosts", findings.grouped())
+    report(declared, ("hosts",), findings.grouped())
     return None if findings.has_errors else rows
 
 
@@ -145,7 +145,7 @@ def _tags(
         hint = "to add columns to other records, use `lookup`"
         raise Refused("`tags` requires a source that reads devices", hint=hint)
     validate = partial(_validate_tags, address, source, fields)
-    return read_rows(declared, "tags", declared.text(settings.tags, "tags"), source.tags, validate)
+    return read_rows(declared, ("tags",), declared.text(settings.tags, "tags"), source.tags, validate)
 
 
 def _validate_tags(

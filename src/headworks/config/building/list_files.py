@@ -1,11 +1,11 @@
-"""Opens the file of `hosts` or `tags`, and reports its problems. Read next: `connectors/list_files/`."""
+"""Opens a list of devices, tags or keys, and reports its problems. Read next: `connectors/list_files/`."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from urllib.parse import unquote
 
-from headworks.config.building.declared import Declared
+from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.reading.regular_files import read_regular_file
 from headworks.connectors.declaration import choice, file_path, split_path
 from headworks.connectors.device_lists import Row
@@ -25,14 +25,14 @@ Rows = dict[int, Row]  # by line
 
 
 def read_rows(
-    declared: Declared, key: str, text: str, list_format: ListFormat, validate: Callable[[Rows, Findings], Rows]
+    declared: Declared, key: KeyPath, text: str, list_format: ListFormat, validate: Callable[[Rows, Findings], Rows]
 ) -> Rows | None:
     """The result of `validate`, or None after reporting errors. Raises Refused if the file cannot be opened."""
     from headworks.connectors.list_files.literal import read_literally
     from headworks.connectors.list_files.reading import read_list
 
     address = _file_address(text, list_format)
-    path = declared.path(address.place, key)
+    path = declared.path(address.place, *key)
     content = _content(path, address.place)
     declared.context.report.list_files.add(path)
     findings = Findings(address.place, "line" if address.kind == "csv" else "row")
@@ -51,11 +51,11 @@ def read_rows(
     return None if findings.has_errors else rows
 
 
-def report(declared: Declared, key: str, findings: Iterable[Finding]) -> None:
+def report(declared: Declared, key: KeyPath, findings: Iterable[Finding]) -> None:
     """Report findings at the value of a key."""
     for finding in findings:
         add = declared.warn if finding.is_warning else declared.refuse
-        add((key,), finding.message, finding.hint)
+        add(key, finding.message, finding.hint)
 
 
 def _version_warnings(literal: Rows, rows: Rows, findings: Findings) -> Iterator[Finding]:

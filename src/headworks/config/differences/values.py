@@ -35,6 +35,7 @@ _KEYS: dict[str, dict[str, str]] = {
     "StageSpec": {
         "source": "from", "targets": "to", "program": "command", "devices": "hosts", "lookups": "lookup", "rule": "",
     },
+    "ReportSpec": {"patterns": "keys", "listed": "keys", "day_starts_minute": "day_starts"},
     "StateSpec": {"size_bytes_max": "max_size"},
     "RuleSpec": {"silent_s": "silent_for", "forget_s": "forget_after"},
     "Container": {"shm_bytes": "shm_size", "user": "image.user", "directory": "image.directory"},
@@ -78,6 +79,8 @@ _DERIVED = {
     "Client": ("unit",),
     "Probe": ("kind",),
     "DashboardSpec": ("name",),
+    "ReportSpec": ("name",),
+    "MeasureSpec": ("name", "kind"),
     "VolumeSpec": ("name",),
     "TopicSpec": ("name", "origin"),
 }
@@ -121,7 +124,7 @@ def _struct_values(prefix: str, spec: Any, fields: Collection[str] | None = None
         if field in _DERIVED.get(struct, ()) or (fields is not None and field not in fields):
             continue
         key = _KEYS.get(struct, {}).get(field, field.removesuffix("_s").removesuffix("_bytes"))
-        if (struct, field) == ("Probe", "target"):
+        if (struct, field) in (("Probe", "target"), ("MeasureSpec", "expression")):
             key = spec.kind
         elif (struct, field) == ("PanelSpec", "field"):
             key = "trend.field" if spec.trend else "value"
@@ -139,8 +142,12 @@ def _configured(field: str, value: Any) -> Any:
             value = _streams(value)
         case "PlatformSpec.engines":
             value = {**value, "streams": _streams(value.get("streams", "embedded"))}
-        case "PlatformSpec.dashboards":
-            value = {dashboard.name: dashboard for dashboard in value}
+        case "PlatformSpec.dashboards" | "PlatformSpec.reports" | "ReportSpec.measures":
+            value = {item.name: item for item in value}
+        case "PlatformSpec.shifts":
+            value = {shift.name: times_text((60 * shift.minute,))[0] for shift in value}
+        case "ReportSpec.listed":
+            value = {row["name"]: {"listed": True, **row, "name": None} for row in unpack(value)}
         case "UnitSpec.depends_on" | "UnitSpec.follows":
             key = "follow" if field == "UnitSpec.follows" else "condition"
             value = {short(unit): {key: setting} for unit, setting in value.items()}
@@ -174,6 +181,8 @@ _FORMATS: dict[str, Any] = {
     "UnitSpec.content": lambda digest: digest[:12],
     "Watch.files": lambda files: [directory + pattern for directory, pattern in files],
     "Calendar.weekdays": weekdays_text,
+    "MeasureSpec.hold_s": lambda hold_s: hold_s or math.inf,
+    "ReportSpec.day_starts_minute": lambda minute: times_text((60 * minute,))[0],
     "Cron.blackouts": lambda blackouts: list(map(str, blackouts)),
     "Every.pause": lambda pause: "end" if pause else "clock",
     "VolumeSpec.block": lambda block: "block" if block else "filesystem",

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from headworks.connectors.list_files.findings import Findings
 from headworks.connectors.list_files.scaling import FIXED_POINT, SCALING_COLUMNS, SCALING_LOOKALIKES, SCALING_TITLES
-from headworks.connectors.list_formats import HostsFormat, ListFormat, Lookalike
+from headworks.connectors.list_formats import ListFormat, Lookalike, TagsFormat
 from headworks.errors import Refused
 
 OTHER = "other"  # in `map`, a column that is no setting
@@ -53,7 +53,7 @@ class Vocabulary:
 
     def __init__(self, list_format: ListFormat, mapping: str) -> None:
         self._contents = list_format.contents
-        self._is_hosts = isinstance(list_format, HostsFormat)
+        self._is_hosts = not isinstance(list_format, TagsFormat)
         self._keeps_other_columns = list_format.keeps_other_columns
         self._lookalikes = list(list_format.lookalikes)
         settings = [name for name in (*list_format.columns, *list_format.titles) if name != "description"]

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from headworks.connectors.fields import ARRIVAL
 from headworks.errors import Refused
-from headworks.history.changes.database import RowDatabase
+from headworks.history.database import RowDatabase
 from headworks.history.files.parquet_columns import FITS_DOUBLE, TIME, arrow_type_of, exact_type, field_type_of
 from headworks.model.device_values import example
 

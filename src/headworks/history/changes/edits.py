@@ -11,9 +11,9 @@ import pyarrow as pa
 from headworks.connectors.fields import field_type
 from headworks.errors import Refused
 from headworks.history.changes.columns import reading_fields
-from headworks.history.changes.database import expression, identifier
 from headworks.history.changes.reconciling import RANK, Reconciler, describe_cell
 from headworks.history.changes.workspace import ROW, SQL_TIME, Workspace
+from headworks.history.database import expression, identifier
 from headworks.history.files.journal import Action
 from headworks.history.files.parquet_columns import PRECISION_MAX, arrow_type_of
 from headworks.history.files.row_groups import ANY_KEY

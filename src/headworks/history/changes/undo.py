@@ -13,10 +13,10 @@ import pyarrow.parquet as pq
 
 from headworks.errors import Corrupt, NotFound, Refused
 from headworks.foundation.sizes import pluralize
-from headworks.history.changes.database import identifier
 from headworks.history.changes.edits import retyped_days
 from headworks.history.changes.reconciling import RANK
 from headworks.history.changes.workspace import ROW, SQL_TIME, Workspace
+from headworks.history.database import identifier
 from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.file_index import unreadable
 from headworks.history.files.file_names import DAY_MS, day_of, day_period

@@ -12,8 +12,8 @@ import pyarrow.compute as pc
 
 from headworks.errors import Corrupt
 from headworks.history.changes.columns import ArchiveColumns
-from headworks.history.changes.database import CHUNK_BYTES, FETCHED_CELLS, RowDatabase, identifier
 from headworks.history.changes.row_spool import RowSpool
+from headworks.history.database import CHUNK_BYTES, FETCHED_CELLS, RowDatabase, identifier
 from headworks.history.files.day_files import day_numbers
 from headworks.history.files.external_sort import regrouped
 from headworks.history.files.file_names import DAY_MAX, DAY_MS, day_of, day_period

@@ -57,7 +57,7 @@ def _identity(record: Record) -> object:
     return {key: value for key, value in record.items() if key != "output"}
 
 
-def send_mail(mail: Mail, records: Sequence[Record], timeout_s: float) -> list[str]:
+def send_mail(mail: Mail, records: Sequence[Record], timeout_s: float, subject: str = "alert") -> list[str]:
     """Deliver the mail to the recipients that no earlier run for these records reached, and return them."""
     acceptance = AcceptedAddresses(records)
     reached = acceptance.read()
@@ -65,7 +65,7 @@ def send_mail(mail: Mail, records: Sequence[Record], timeout_s: float) -> list[s
     recipients = list(mail.pending)
     try:
         if recipients:
-            deliver(mail.send, timeout_s)
+            deliver(mail.send, timeout_s, subject)
     except Error:
         if mail.accepted_by:
             acceptance.note(mail.accepted_by)

@@ -26,7 +26,7 @@ import pyarrow.parquet as pq
 
 from headworks.errors import Refused
 from headworks.history.files.parquet_columns import Columns, ColumnState
-from headworks.history.topic_chunks import CHUNK_OFFSETS, Chunk
+from headworks.history.topic_chunks import CHUNK_OFFSETS, Chunk, TopicPart, chunks_in
 from headworks.host import installed_code
 from headworks.model.field_types import FieldType
 from headworks.model.specs import TopicSchema
@@ -36,6 +36,7 @@ from headworks.operations.topics.as_read import TopicReader
 from headworks.records.sql.rows import plain_value
 from headworks.records.typed_records import DEPTH_MAX, decode_exact
 from headworks.stage.transforms.decoding import avro_decoder, with_schema_types
+from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
 
 GROUP_RECORDS_MAX, GROUP_BYTES_MAX = CHUNK_OFFSETS + 8192, 8 << 20  # converted at once
@@ -142,6 +143,13 @@ class TopicConversion:
         """Start with the columns of the topic's archive, so that the records get the types that it will give them."""
         self._inferred = _ObservedColumns.of(schema, edition).inferred
 
+    def add_parts(self, cluster: KafkaClient, parts: Iterable[TopicPart], keys: Sequence[str] = ()) -> Iterator[None]:
+        """Add the records of these parts of the topic, and yield after each chunk."""
+        for ranges, times, is_missing in parts:
+            for chunk in chunks_in(cluster, ranges, is_missing):
+                self.add_chunk(chunk, times, keys)
+                yield
+
     def add_chunk(self, chunk: Chunk, period: range, keys: Sequence[str] = ()) -> None:
         """Add the records of a chunk that are in the period. Those without one of `keys` may be omitted."""
         if period != ALL_TIME:  # the overlap is the same for all periods that contain the chunk
@@ -219,9 +227,10 @@ def _groups(records: Iterable[Record]) -> Iterator[list[Record]]:
 
 
 def _key(*inputs: object) -> str:
-    return hashlib.sha256(msgspec.msgpack.encode((_versions(), inputs))).hexdigest()
+    return hashlib.sha256(msgspec.msgpack.encode((code_versions(), inputs))).hexdigest()
 
 
 @cache
-def _versions() -> tuple[str, ...]:
+def code_versions() -> tuple[str, ...]:
+    """Part of every cache key."""
     return installed_code.digest(_CODE), pa.__version__, msgspec.__version__

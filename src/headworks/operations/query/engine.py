@@ -154,7 +154,8 @@ def _create_view(
             if (exact := exact_type(fields)) is None:
                 catalog.warn_mixed(name, column)
             casts[column] = "::varchar" if exact is None else f"::{_sql_type(exact)}"
-    selects, where = [], _where(catalog.scan.period)
+    selects = []
+    where = "" if (schema, name) in catalog.unfiltered else _where(catalog.scan.period)
     for paths, relation in zip(writers, relations, strict=True):
         columns = ", ".join(
             f"{_quoted(column)}{casts.get(column.lower(), '')} as {_quoted(column)}" for column in relation.columns

@@ -17,10 +17,11 @@ from headworks.errors import Corrupt, NotFound
 from headworks.foundation.sizes import pluralize
 from headworks.history.archives import ParquetArchive, archive_stages, required_archive
 from headworks.history.snapshot import ArchiveSnapshot
-from headworks.history.topic_chunks import chunks_in, offset_ranges
+from headworks.history.topic_chunks import offset_ranges
+from headworks.model.reports import TOTAL
 from headworks.native.files import link_file
 from headworks.operations.applied_spec import applied_spec
-from headworks.operations.listener import Reporter
+from headworks.operations.listener import Reporter, ThrottledProgress
 from headworks.operations.query.cache import QueryCache
 from headworks.operations.query.conversion import TopicConversion
 from headworks.operations.query.scan import Scan
@@ -30,6 +31,7 @@ from headworks.operations.topics.records import newest_records
 from headworks.streams.client.interface import KafkaClient
 
 HISTORY = "history"  # the schema in which a topic includes its archive
+REPORTS = "reports"
 Files = list[list[Path]]  # by writer; the columns of one writer only widen
 
 
@@ -44,6 +46,8 @@ class TableCatalog:
         self.keys: tuple[str, ...] = ()  # the only ones that the query needs, if they are known
         self.has_skipped_keys = False  # in a topic, so columns may be missing
         self.edition = 1  # the `version` of platform.yaml
+        self.unfiltered = set[tuple[str, str]]()  # the tables whose `time` is not that of a record or period
+        self._requested = scan.period  # before narrowing
         self._locks = ExitStack()
 
     def close(self) -> None:
@@ -70,10 +74,12 @@ class TableCatalog:
     def files(self, schema: str, name: str) -> Files:
         """An unqualified name is a topic if that exists, and otherwise a stage."""
         directory, topics = Path(tempfile.mkdtemp(dir=self.scratch)), []
-        if schema not in ("", "shared", HISTORY, *ARCHIVE_KINDS):
+        if schema not in ("", "shared", HISTORY, REPORTS, *ARCHIVE_KINDS):
             raise NotFound(f"cannot find the table {schema}.{name}", hint=f'quote a name with dots: "{schema}.{name}"')
         if schema == HISTORY:
             return self._history(name, directory)
+        if schema == REPORTS:
+            return self._cells(name, directory)
         if schema not in ARCHIVE_KINDS:
             with connected(self._client(), shared=schema == "shared") as (cluster, topics_info):
                 topics = [topic for topic in cluster.topics() if not topic.startswith("__")]
@@ -100,6 +106,21 @@ class TableCatalog:
         writers[snapshot.writer if snapshot.head.positions else HISTORY] += recent
         return list(writers.values())
 
+    def _cells(self, name: str, directory: Path) -> Files:
+        """A report's `sql` and its total can depend on every period, so the statement must not narrow their range."""
+        from headworks.operations.reports.running import finished, report_named, run_report
+
+        platform = applied_spec(self._client())
+        report, period = report_named(platform, name), self.scan.period
+        if report.sql or report.per == TOTAL:
+            self.unfiltered.add((REPORTS, name))
+            period = self._requested
+        result = finished(run_report(self._client(), platform, report, period), ThrottledProgress(self._report)).result
+        for warning in result.warnings:
+            self.warn(f"{REPORTS}.{name}: {warning}")
+        pq.write_table(result.cells.to_arrow(), path := directory / "cells.parquet")
+        return [[path]]
+
     def _topic(
         self,
         cluster: KafkaClient,
@@ -122,13 +143,7 @@ class TableCatalog:
         with closing(QueryCache(self._client().home)) as cache:
             topic = TopicConversion(name, reader, directory, cache)
             topic.continue_from(archive.head.schema if archive else pa.schema([]), edition or self.edition)
-            chunks = (
-                (chunk, times)
-                for ranges, times, is_missing in parts
-                for chunk in chunks_in(cluster, ranges, is_missing)
-            )
-            for chunk, times in chunks:
-                topic.add_chunk(chunk, times, keys)
+            for _ in topic.add_parts(cluster, parts, keys):
                 if rows is not None and topic.rows >= rows:
                     break
         if not topic.paths:  # a record outside the period provides the columns

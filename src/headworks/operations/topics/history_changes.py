@@ -26,25 +26,11 @@ from headworks.model.stages import without_topic_options
 from headworks.names import short
 from headworks.native.accounts import effective_uid, owner_uid
 from headworks.operations.applied_spec import applied_spec
-from headworks.operations.listener import Reporter
+from headworks.operations.listener import ThrottledProgress
 from headworks.operations.topics.connection import connected
 from headworks.operations.topics.history_overview import correction_json
 
-PROGRESS_INTERVAL_S = 3.0
 TEXT_CHARS_MAX = 1000  # of a note or description
-
-
-class ThrottledProgress:
-    """Reports a line every few seconds, so that a quick change prints none."""
-
-    def __init__(self, report: Reporter) -> None:
-        self._report, self._reported_at, self._last = report, time.monotonic(), ""
-
-    def __call__(self, text: str) -> None:
-        """Report the current step if a line is due."""
-        if text != self._last and time.monotonic() - self._reported_at >= PROGRESS_INTERVAL_S:
-            self._reported_at, self._last = time.monotonic(), text
-            self._report(text)
 
 
 def change_history(

@@ -67,6 +67,7 @@ def _other_users(home: Path, state: State) -> Iterator[tuple[str, set[str]]]:
     if state.spec is not None:
         yield "broker.users", referenced_secrets(state.spec.broker)
         yield "alerts", referenced_secrets(state.spec.alerts)
+        yield "reports", referenced_secrets([report.to for report in state.spec.reports])
         yield "outbound", referenced_secrets(state.spec.outbound)
         for engine, address in state.spec.engines.items():
             yield f"engines.{engine}", referenced_secrets(unquote(address))

@@ -1,7 +1,8 @@
-"""The DuckDB session of a change. It spills to a scratch directory, and can open no other file."""
+"""The DuckDB session of a change or report. It spills to a scratch directory, and can open no other file."""
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
@@ -56,6 +57,19 @@ class RowDatabase:
                 rows = rows.set_column(rows.column_names.index("time"), "time", rows["time"].cast(TIME, safe=False))
             yield rows
 
+    def project(self, rows: pa.Table, expressions: str) -> pa.Table:
+        """Evaluate expressions for each row, in order."""
+        return self._session.from_arrow(rows).project(expressions).to_arrow_table()
+
+    def rows(self, sql: str) -> list[tuple[Any, ...]]:
+        """A whole result."""
+        return self._session.execute(sql).fetchall()
+
+    def described(self, table: str) -> list[tuple[str, str]]:
+        """The name and type of each column, as in `type_of`."""
+        relation = self._session.sql(f"from {table}")
+        return [(name, str(kind.id)) for name, kind in zip(relation.columns, relation.types, strict=True)]
+
     def first(self, sql: str) -> tuple[Any, ...]:
         """The first row of a result; empty if there is none."""
         return next(iter(self._session.execute(f"{sql} limit 1").fetchall()), ())
@@ -84,14 +98,30 @@ def identifier(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-@lru_cache
 def expression(text: str) -> str:
     """Enclose a user's text in parentheses. Raises `duckdb.Error` or Refused unless it is a function of one row."""
-    duckdb.SQLExpression(text)
-    enclosed = f"({text}\n)"
-    with duckdb.connect() as parser:
-        ((tree,),) = parser.execute("select json_serialize_sql(?::varchar)", [f"select {enclosed}"]).fetchall()
-    if _OTHER_ROWS.search(tree):  # they would see only part of one day
+    if _OTHER_ROWS.search(_syntax_tree(text)):  # they would see only part of one day
         hint = "find the rows with `hw query`, and select them by key and time"
         raise Refused("an expression can use only the values of one row, without a window or subquery", hint=hint)
-    return enclosed
+    return f"({text}\n)"
+
+
+def names_in(text: str) -> tuple[set[str], set[str]]:
+    """The columns and the functions of an expression, in lower case. Raises `duckdb.Error`."""
+    columns, functions = set[str](), set[str]()
+
+    def visit(node: dict[str, Any]) -> None:
+        columns.update(name.lower() for name in node.get("column_names", ())[:1])
+        if "function_name" in node:
+            functions.add(node["function_name"].lower())
+
+    json.loads(_syntax_tree(text), object_hook=visit)
+    return columns, functions
+
+
+@lru_cache
+def _syntax_tree(text: str) -> str:
+    duckdb.SQLExpression(text)
+    with duckdb.connect() as parser:
+        ((tree,),) = parser.execute("select json_serialize_sql(?::varchar)", [f"select ({text}\n)"]).fetchall()
+    return str(tree)

@@ -1,0 +1,189 @@
+"""Builds `reports:` and `shifts:`. Expressions are checked when a report runs, because that needs DuckDB."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter
+from collections.abc import Mapping
+
+from headworks.config.building.alerts import destination_url
+from headworks.config.building.declared import Declared, KeyPath
+from headworks.config.building.list_files import read_rows
+from headworks.config.schema.reports import ReportMeasure, ReportSettings
+from headworks.connectors.device_lists import UNIT_CHARS_MAX, pack
+from headworks.connectors.list_formats import ListFormat
+from headworks.errors import Refused
+from headworks.model.dashboards import DECIMALS_MAX
+from headworks.model.limits import NAME
+from headworks.model.reports import (
+    DAY_S,
+    EXPRESSION_CHARS_MAX,
+    GROUPING_MAX,
+    LISTED_KEYS_MAX,
+    MEASURE_KINDS,
+    MEASURES_MAX,
+    MEMORY_S,
+    OWN_COLUMNS,
+    REPORTS_MAX,
+    SHIFT,
+    SHIFTS_MAX,
+    SQL_CHARS_MAX,
+    MeasureSpec,
+    ReportSpec,
+    ShiftSpec,
+    period_minutes,
+)
+from headworks.model.stages import is_topic
+
+PERIOD_S_MIN, PERIOD_S_MAX = 60, 3660 * DAY_S
+_KINDS_OF_KEY = {
+    "resets": ("increase",),
+    "rollover": ("increase",),
+    "max_rate": ("increase",),
+    "time_unit": ("integral", "time_in"),
+}
+_KEY_LIST = ListFormat(columns=("name",), required=("name",), titles={"name": "key"})
+_TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])")
+_COLUMN_NAME = re.compile(r"[^\W\d][\w-]{0,63}")
+
+
+def build_shifts(declared: Declared, shifts: Mapping[str, str]) -> tuple[ShiftSpec, ...]:
+    """The shifts in the order of the day."""
+    if len(shifts) > SHIFTS_MAX:
+        declared.refuse(("shifts",), f"too many shifts (the limit is {SHIFTS_MAX})", key=True)
+    names = dict[int, str]()
+    for name, text in shifts.items():
+        if not (0 < len(name) <= 64 and name.isprintable()):
+            declared.refuse(("shifts", name), "the name of a shift has 1 to 64 printable characters", key=True)
+        minute = _minute_of_day(declared, ("shifts", name), text)
+        if minute is not None and names.setdefault(minute, name) != name:
+            declared.refuse(("shifts", name), f"`{names[minute]}` begins at the same time")
+    return tuple(ShiftSpec(name, minute) for minute, name in sorted(names.items()))
+
+
+def build_reports(declared: Declared, reports: Mapping[str, ReportSettings]) -> tuple[ReportSpec, ...]:
+    """The reports in the order of the file."""
+    if len(reports) > REPORTS_MAX:
+        declared.refuse(("reports",), f"too many reports (the limit is {REPORTS_MAX})", key=True)
+    return tuple(_report(declared, name, settings) for name, settings in reports.items())
+
+
+def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSpec:
+    path = ("reports", name)
+    if not NAME.fullmatch(name):
+        hint = "use a name such as `energy`, and set `title` for the heading"
+        declared.refuse(path, f"invalid report name `{name}`", hint, key=True)
+    if not is_topic(settings.topic):
+        declared.refuse((*path, "topic"), f"invalid topic name `{settings.topic}`")
+    if len(settings.sql) > SQL_CHARS_MAX:
+        declared.refuse((*path, "sql"), f"the statement is longer than {SQL_CHARS_MAX:,} characters")
+    _check_periods(declared, path, settings)
+    _check_columns(declared, path, settings)
+    if settings.hold is None and any(measure.hold is None for measure in settings.measures.values()):
+        hint = "use a few intervals of a polled device, such as `hold: 5m`, or `forever` if it reports only changes"
+        declared.refuse(path, "a report needs `hold`, the time for which a reading is valid", hint, key=True)
+    patterns, listed = _keys(declared, path, settings.keys)
+    return ReportSpec(
+        name,
+        settings.title or name,
+        settings.topic,
+        tuple(_measure(declared, path, column, measure, settings) for column, measure in settings.measures.items()),
+        per=settings.per,
+        period_s=settings.period,
+        by=tuple(settings.by),
+        patterns=patterns,
+        listed=listed,
+        labels=tuple(settings.labels),
+        day_starts_minute=_minute_of_day(declared, (*path, "day_starts"), settings.day_starts) or 0,
+        sql=settings.sql,
+        to=settings.to and destination_url(declared, settings.to, (*path, "to"), only="mail"),
+    )
+
+
+def _check_periods(declared: Declared, path: KeyPath, settings: ReportSettings) -> None:
+    try:
+        period_minutes(settings.per)
+    except ValueError as error:
+        message, _, hint = str(error).rpartition(": ")
+        declared.refuse((*path, "per"), message, hint)
+    if SHIFT in (settings.per, *settings.by) and declared.node.get("shifts") is None:
+        hint = 'add `shifts: {early: "06:00", late: "14:00", night: "22:00"}` at the top level'
+        declared.refuse((*path, "per" if settings.per == SHIFT else "by"), "the platform has no shifts", hint)
+    if not PERIOD_S_MIN <= settings.period <= PERIOD_S_MAX:
+        declared.refuse((*path, "period"), "`period` must be between 1m and 3660d")
+
+
+def _check_columns(declared: Declared, path: KeyPath, settings: ReportSettings) -> None:
+    if not 1 <= len(settings.measures) <= MEASURES_MAX:
+        declared.refuse((*path, "measures"), f"a report needs 1 to {MEASURES_MAX} measures", key=True)
+    if len(settings.by) > GROUPING_MAX:
+        declared.refuse((*path, "by"), f"`by` has more than {GROUPING_MAX} entries")
+    coverages = (f"{name}_coverage" for name in settings.measures)
+    names = [*OWN_COLUMNS, *{SHIFT, *settings.by}, *settings.measures, *coverages]
+    counts = Counter(name.casefold() for name in names)
+    own = [((*path, "by", index), name) for index, name in enumerate(settings.by)]
+    own += [((*path, "measures", name), name) for name in settings.measures]
+    for at, name in own:
+        if not _COLUMN_NAME.fullmatch(name):
+            declared.refuse(at, f"invalid column name `{name}`", "use up to 64 letters, digits, `_` and `-`", key=True)
+        elif counts[name.casefold()] > 1 or settings.by.count(name) > 1:
+            declared.refuse(at, f"the report already has a column `{name}`", "choose another name", key=True)
+
+
+def _measure(
+    declared: Declared, report_path: KeyPath, name: str, settings: ReportMeasure, report: ReportSettings
+) -> MeasureSpec:
+    path = (*report_path, "measures", name)
+    kinds = [kind for kind in MEASURE_KINDS if getattr(settings, kind).strip()]
+    if len(kinds) != 1:
+        hint = f"use one of {', '.join(MEASURE_KINDS)}, as in `{{increase: kwh}}`"
+        declared.refuse(path, "a measure needs exactly one calculation", hint, key=True)
+        return MeasureSpec(name, "sum", "", 0.0)
+    (kind,) = kinds
+    for key, allowed in _KINDS_OF_KEY.items():
+        if key in settings.model_fields_set and kind not in allowed:
+            declared.refuse((*path, key), f"`{key}` applies only to `{'` and `'.join(allowed)}`", key=True)
+    for key in ("rollover", "max_rate", "time_unit"):
+        if (number := getattr(settings, key)) is not None and not 0 < number < math.inf:
+            declared.refuse((*path, key), f"`{key}` must be positive")
+    if len(expression := getattr(settings, kind)) > EXPRESSION_CHARS_MAX:
+        declared.refuse((*path, kind), f"the expression is longer than {EXPRESSION_CHARS_MAX:,} characters")
+    if not 0 <= (settings.decimals or 0) <= DECIMALS_MAX:
+        declared.refuse((*path, "decimals"), f"`decimals` must be between 0 and {DECIMALS_MAX}")
+    if len(settings.unit) > UNIT_CHARS_MAX or not settings.unit.isprintable():
+        declared.refuse((*path, "unit"), f"a unit has up to {UNIT_CHARS_MAX} printable characters")
+    owner_path, hold_s = (report_path, report.hold) if settings.hold is None else (path, settings.hold)
+    if hold_s is None or hold_s == math.inf:
+        hold_s = 0.0
+    elif not 0.001 <= hold_s <= MEMORY_S:
+        declared.refuse((*owner_path, "hold"), "`hold` must be `forever`, or between 1ms and 400d")
+    return settings.to_spec(MeasureSpec, name=name, kind=kind, expression=expression, hold_s=hold_s)
+
+
+def _keys(declared: Declared, report_path: KeyPath, entries: list[str]) -> tuple[tuple[str, ...], str]:
+    """The glob patterns, and the packed rows of the keys that are listed by name."""
+    path = (*report_path, "keys")
+    patterns, rows = list[str](), dict[str, dict[str, object]]()
+    for entry in entries:
+        if re.search(r"(?i)^(csv|xlsx):|\.(csv|xlsx)$", entry):
+            try:
+                listed = read_rows(declared, path, entry, _KEY_LIST, lambda rows, _: rows) or {}
+            except Refused as error:
+                declared.refuse(path, error.message, error.hint)
+                continue
+            rows |= {row["name"]: row for row in listed.values()}
+        elif re.search(r"[*?]", entry):
+            patterns.append(entry)
+        else:
+            rows.setdefault(entry, {"name": entry})
+    if len(rows) + len(patterns) > LISTED_KEYS_MAX:
+        declared.refuse(path, f"too many keys (the limit is {LISTED_KEYS_MAX:,})", "use a glob pattern")
+    return tuple(patterns), pack(list(rows.values()))
+
+
+def _minute_of_day(declared: Declared, path: KeyPath, text: str) -> int | None:
+    if not (match := _TIME_OF_DAY.fullmatch(text)):
+        declared.refuse(path, f"invalid time of day `{text[:40]}`", 'write it like "06:00"')
+        return None
+    return 60 * int(match[1]) + int(match[2])

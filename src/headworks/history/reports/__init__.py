@@ -1,0 +1,13 @@
+"""Computes the cells of a report from a history. Nothing is stored but a cache, so late data needs no action.
+
+computing.py  the entry point
+scanning.py   reads the days of a range, and as many around it as its keys need
+periods.py    the boundaries of shifts, days and months, and the grid of one request
+readings.py   the values of the measures for one day, sorted by key and time
+summaries.py  reduces them to runs of readings, and caches these
+series.py     books the runs of one key, and the time between them, to the cells
+counters.py   turns the runs of a counter into increases
+cells.py      the totals of one group, with their coverage and notes
+grouping.py   selects the keys, and finds their groups; `ledger.py` has the series and totals of all
+table.py      the result
+"""

@@ -1,0 +1,117 @@
+"""The totals of one measure for one group, with their coverage and notes. Pure."""
+
+from __future__ import annotations
+
+import math
+from array import array
+from collections.abc import Callable, Iterator, Sequence
+from typing import Literal, NamedTuple
+
+from headworks.model.reports import MeasureSpec
+
+NAMED_KEYS_MAX = 3  # in a note
+SIGNIFICANT_DIGITS, INCREASE_DECIMALS = 12, 7  # the rest is the rounding error of sums and differences
+NoteKind = Literal["missing", "reset", "jump", "glitch", "estimated"]
+
+
+class Occurrences(NamedTuple):
+    """How often something happened to a key in a cell."""
+
+    first_ms: int
+    times: int
+
+
+Notes = dict[NoteKind, dict[str, Occurrences]]  # by key
+
+
+class Totals:
+    """Each list has an element for each cell of the grid, and times add up over the keys of the group.
+
+    `held_ms` also includes the time within gaps, which is `missing_ms` too.
+    """
+
+    def __init__(self, measure: MeasureSpec, cell_count: int) -> None:
+        self._measure = measure
+        self.values: list[float | None] = [None] * cell_count
+        self.held_ms, self.covered_ms, self.missing_ms = (array("q", bytes(8 * cell_count)) for _ in range(3))
+        self.notes = dict[int, Notes]()
+
+    def add(self, cell: int, amount: float) -> None:
+        """Add to a sum, or compare with an extreme."""
+        total, kind = self.values[cell], self._measure.kind
+        if total is None:
+            self.values[cell] = amount
+        elif kind == "min":
+            self.values[cell] = min(total, amount)
+        elif kind == "max":
+            self.values[cell] = max(total, amount)
+        else:
+            self.values[cell] = total + amount
+
+    def note(self, cell: int, kind: NoteKind, key: str, time_ms: int, times: int = 1) -> None:
+        """Record a guess, or a key without data."""
+        keys = self.notes.setdefault(cell, {}).setdefault(kind, {})
+        first_ms, earlier = keys.get(key, (time_ms, 0))
+        keys[key] = Occurrences(min(first_ms, time_ms), earlier + times)
+
+    @property
+    def guessed(self) -> set[int]:
+        """The cells with a note about a counter."""
+        return {cell for cell, notes in self.notes.items() if notes.keys() - {"missing"}}
+
+    def merged(self, parts: Sequence[Sequence[int]]) -> Totals:
+        """The totals with one cell for each list of cells."""
+        merged = Totals(self._measure, len(parts))
+        for number, cells in enumerate(parts):
+            values = [value for cell in cells if (value := self.values[cell]) is not None]
+            for value in values[-1:] if self._measure.kind == "last" else values:
+                merged.add(number, value)
+            merged.held_ms[number] = sum(self.held_ms[cell] for cell in cells)
+            merged.covered_ms[number] = sum(self.covered_ms[cell] for cell in cells)
+            merged.missing_ms[number] = sum(self.missing_ms[cell] for cell in cells)
+            for cell in filter(self.notes.__contains__, cells):
+                for kind, keys in self.notes[cell].items():
+                    for key, occurrences in keys.items():
+                        merged.note(number, kind, key, *occurrences)
+        return merged
+
+    def results(self) -> list[float | None]:
+        """The value of each cell, in the unit of the measure."""
+        kind, values = self._measure.kind, self.values
+        if kind == "mean":
+            pairs = zip(values, self.held_ms, strict=True)
+            values = [area / held_ms if area is not None and held_ms else None for area, held_ms in pairs]
+        elif kind in ("integral", "time_in"):
+            unit_ms = 1000 * self._measure.time_unit_s
+            values = [total and total / unit_ms for total in values]
+        elif kind == "increase":
+            values = [total and round(total, INCREASE_DECIMALS) for total in values]
+        return [None if value is None else _rounded(value) for value in values]
+
+    def coverages(self) -> list[float | None]:
+        """Rounded down, so that only a complete cell has 1. None where the group has no key with this measure."""
+        return [
+            covered_ms * 10_000 // (covered_ms + missing_ms) / 10_000 if covered_ms or missing_ms else None
+            for covered_ms, missing_ms in zip(self.covered_ms, self.missing_ms, strict=True)
+        ]
+
+    def remarks(self, cell: int, clock: Callable[[int], str], *, names_keys: bool) -> Iterator[str]:
+        """The notes of a cell as text. Without `names_keys`, the row is about one key."""
+        for kind, keys in sorted(self.notes.get(cell, {}).items()):
+            if kind == "missing" and not names_keys:
+                continue
+            named = []
+            for key, (first_ms, times) in sorted(keys.items())[:NAMED_KEYS_MAX]:
+                words = [key or "(no key)"] if names_keys else []
+                if kind not in ("missing", "estimated"):
+                    words.append(f"at {clock(first_ms)}" if times == 1 else f"{times:,} times from {clock(first_ms)}")
+                named.append(" ".join(words))
+            others = f" and {len(keys) - NAMED_KEYS_MAX:,} more" if len(keys) > NAMED_KEYS_MAX else ""
+            prefix = {"missing": "data missing from", "estimated": "estimated for"}.get(kind, f"{kind} of")
+            yield f"{prefix if names_keys else kind} {', '.join(named)}{others}".strip()
+
+
+def _rounded(value: float) -> float | None:
+    if value.is_integer():
+        return value + 0.0  # not -0
+    return float(f"{value:.{SIGNIFICANT_DIGITS}g}") if math.isfinite(value) else None

@@ -1,0 +1,80 @@
+"""Connects the keys of a report with their groups, and limits its size."""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+from functools import partial
+
+from headworks.errors import Refused
+from headworks.history.reports.cells import Totals
+from headworks.history.reports.grouping import Group, Grouping
+from headworks.history.reports.periods import Grid
+from headworks.history.reports.series import CounterSeries, Membership, Series
+from headworks.history.reports.summaries import Summaries, Summary
+from headworks.history.reports.table import VALUES_MAX
+from headworks.model.devices import Labels
+from headworks.model.reports import ReportSpec
+
+KEY_PERIODS_MAX = 10_000_000  # keys times measures times periods
+
+
+class Ledger:
+    """The series of each measure and key, and the totals of each group."""
+
+    def __init__(self, report: ReportSpec, grid: Grid, grouping: Grouping, summaries: Summaries) -> None:
+        self._measures, self._grid, self.grouping, self._summaries = report.measures, grid, grouping, summaries
+        self._groups = dict[Group, list[Totals]]()
+        self.series = [dict[str, Series | None]() for _ in report.measures]  # None for a key of another measure
+        self._key_periods = 0
+        for key in grouping.listed:
+            for number in range(len(report.measures)):
+                self._create(number, key)
+
+    def has(self, number: int, key: str) -> bool:
+        """Whether a measure applies to a key."""
+        pattern = self._measures[number].key
+        return self.grouping.selects(key) and (not pattern or fnmatchcase(key, pattern))
+
+    def add(self, summary: Summary) -> None:
+        """Book the runs of all measures."""
+        for number, runs in enumerate(summary):
+            known = self.series[number]
+            for run in runs:
+                if series := known[run.key] if run.key in known else self._create(number, run.key):
+                    series.add(run)
+
+    def finish(self) -> dict[Group, list[Totals]]:
+        """The totals."""
+        for known in self.series:
+            for series in filter(None, known.values()):
+                series.finish()
+        return self._groups
+
+    def _create(self, number: int, key: str) -> Series | None:
+        measure = self._measures[number]
+        series: Series | None = None
+        if self.has(number, key):
+            self._key_periods += len(self._grid.cell_of)
+            _check_size(self._key_periods, KEY_PERIODS_MAX, "combinations of key, measure and period")
+            membership = Membership(key, key in self.grouping.listed, partial(self._totals_for, number, key, {}))
+            if measure.kind == "increase":
+                series = CounterSeries(measure, self._grid, membership, partial(self._summaries.readings_of, number))
+            else:
+                series = Series(measure, self._grid, membership)
+        self.series[number][key] = series
+        return series
+
+    def _totals_for(self, number: int, key: str, remembered: Labels, labels: str | None) -> Totals | None:
+        remembered.update(self.grouping.field_labels(labels))
+        if (group := self.grouping.group_of(key, remembered)) is None:
+            return None
+        if group not in self._groups:
+            cell_count = len(self._grid.cells)
+            _check_size((len(self._groups) + 1) * cell_count * len(self._measures), VALUES_MAX, "values")
+            self._groups[group] = [Totals(measure, cell_count) for measure in self._measures]
+        return self._groups[group][number]
+
+
+def _check_size(count: int, count_max: int, noun: str) -> None:
+    if count > count_max:
+        raise Refused(f"it has more than {count_max:,} {noun}", hint="choose longer periods, or a shorter range")

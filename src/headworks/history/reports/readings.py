@@ -1,0 +1,206 @@
+"""Evaluates the measures of a report for each row of a day, and sorts the results by key and time.
+
+A value is a finite number, NaN for a bad reading, or null if the row says nothing about the measure.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import chain
+from pathlib import Path
+from typing import NamedTuple
+
+import duckdb
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from headworks.errors import Refused
+from headworks.history.database import CHUNK_BYTES, RowDatabase, expression, identifier, names_in
+from headworks.history.files.day_files import ORDER, day_numbers
+from headworks.history.files.external_sort import FAN_IN, merged_runs, regrouped, sorted_tables
+from headworks.history.files.file_names import DAY_MS
+from headworks.history.files.row_groups import ANY_KEY, row_groups, within
+from headworks.history.files.storage import StoredFile
+from headworks.history.snapshot import ArchiveSnapshot
+from headworks.model.reports import MeasureSpec
+
+LABELS = "labels"  # the column with a JSON array of the label fields; those of the measures are numbered
+_QUALITY = "quality"
+_VOLATILE = re.compile(r"now|today|ago|random|uuid(v[47])?|(gen_random|current|get_current|transaction)_.*")
+
+
+class KeyFilter(NamedTuple):
+    """Every selected key starts with one of the `prefixes`. Without `selects`, all keys are selected."""
+
+    selects: Callable[[str], bool] | None = None
+    prefixes: Sequence[str] = ANY_KEY
+
+
+class Source(NamedTuple):
+    """A file. `read` takes names of its columns, and prefixes of the keys that are needed."""
+
+    schema: pa.Schema
+    read: Callable[[list[str], Sequence[str]], Iterable[pa.Table]]
+    is_sorted: bool = False
+
+
+class StoredDays:
+    """The files of each UTC day of a period. `recent` has the topic's unarchived records, with the archive's columns.
+
+    Reading raises FileNotFoundError if a file has been merged or replaced meanwhile.
+    """
+
+    def __init__(self, snapshot: ArchiveSnapshot | None, recent: Sequence[Path], period: range) -> None:
+        self._snapshot = snapshot
+        self._archived = dict[int, list[StoredFile]]()
+        self._recent = defaultdict[int, list[Path]](list)
+        self.fields = set[str]()  # in lower case
+        if snapshot:
+            self._archived = {day.number: list(chain(*day.files)) for day in snapshot.days(period, ())}
+            by_schema = {snapshot.index.summary(file).schema: file for file in snapshot.candidates()}
+            self.fields.update(
+                name.lower() for file in by_schema.values() for name in snapshot.index.schema(file).names
+            )
+        for path in recent:
+            with pq.ParquetFile(path) as reader:
+                self.fields.update(map(str.lower, reader.schema_arrow.names))
+                for day in day_numbers(within(reader.read(["time"]), period)).unique().to_pylist():
+                    self._recent[day].append(path)
+        self.numbers = sorted({*self._archived, *self._recent})
+
+    def fingerprint(self, day: int) -> list[tuple[str, int, int]] | None:
+        """Equal fingerprints mean equal rows. A day with unarchived records has none."""
+        if day in self._recent:
+            return None
+        return [(file.location, file.size_bytes, file.modified_ns) for file in self._archived[day]]
+
+    def sources(self, day: int) -> Iterator[Source]:
+        """Each yields only the rows of the day."""
+        period = day_span(day)
+        for file in self._archived.get(day, ()):
+            assert self._snapshot is not None
+            read = partial(_read_archived, self._snapshot, file, period)
+            yield Source(self._snapshot.index.schema(file), read, is_sorted=bool(file.name.day))
+        for path in self._recent.get(day, ()):
+            yield Source(pq.read_schema(path), partial(_read_recent, path, period))
+
+    def keys(self, day: int) -> list[str]:
+        """The keys that have a row."""
+        tables = (rows for source in self.sources(day) for rows in source.read(["key", "time"], ANY_KEY))
+        return sorted({key or "" for rows in tables for key in rows["key"].unique().to_pylist()})
+
+
+def day_span(day: int) -> range:
+    """The milliseconds of a UTC day."""
+    return range(day * DAY_MS, (day + 1) * DAY_MS)
+
+
+def _read_archived(
+    snapshot: ArchiveSnapshot, file: StoredFile, period: range, columns: list[str], prefixes: Sequence[str]
+) -> Iterator[pa.Table]:
+    return (within(rows, period) for _, rows in row_groups(snapshot.storage, file, columns, period, prefixes))
+
+
+def _read_recent(path: Path, period: range, columns: list[str], _: Sequence[str]) -> Iterator[pa.Table]:
+    with pq.ParquetFile(path) as reader:
+        yield within(reader.read(columns, use_threads=False), period)
+
+
+class Readings:
+    """Raises Refused for an invalid expression. `fields` has the columns that the measures and labels use."""
+
+    def __init__(
+        self, measures: Sequence[MeasureSpec], label_fields: Sequence[str], database: RowDatabase, scratch: Path
+    ) -> None:
+        self._measures, self._database, self._scratch = measures, database, scratch
+        self.fields = {name.lower() for name in label_fields}
+        self._selects = list[str]()
+        for number, measure in enumerate(measures):
+            try:
+                self._selects.append(f"{_value_sql(measure)} as {identifier(str(number))}")
+                columns, functions = names_in(measure.expression)
+            except (duckdb.Error, Refused) as error:
+                raise _invalid(measure, error) from error
+            if volatile := list(filter(_VOLATILE.fullmatch, functions)):
+                raise _invalid(measure, Refused(f"`{min(volatile)}` would change the cells with each request"))
+            self.fields |= columns
+        if label_fields:
+            self._selects.append(f"json_array({', '.join(map(identifier, label_fields))})::varchar as {LABELS}")
+
+    def of(self, sources: Iterable[Source], keys: KeyFilter) -> Iterator[pa.Table]:
+        """The rows in parts. Those with the same key and time are in one part."""
+        runs, unsorted = list[Iterator[pa.Table]](), list[Iterator[pa.Table]]()
+        for source in sources:
+            (runs if source.is_sorted and len(runs) < FAN_IN - 1 else unsorted).append(self._values(source, keys))
+        if unsorted:
+            runs.append(sorted_tables(chain(*unsorted), ORDER, self._scratch))
+        return _with_whole_instants(merged_runs(runs, ORDER))
+
+    def _values(self, source: Source, keys: KeyFilter) -> Iterator[pa.Table]:
+        used = {*self.fields, _QUALITY, "time"}
+        stored = [name for name in source.schema.names if name.lower() in used or name == "key"]
+        absent = used.difference(map(str.lower, stored))
+        selected = (_with_keys(rows, keys) for rows in source.read(stored, keys.prefixes))
+        for rows in regrouped(selected, CHUNK_BYTES):
+            inputs = rows if "key" in used else rows.drop_columns("key")
+            for name in absent:
+                inputs = inputs.append_column(name, pa.nulls(len(rows)))
+            values = self._evaluated(inputs).add_column(0, "time", rows["time"].cast(pa.int64()))
+            yield values.add_column(0, "key", rows["key"].fill_null(""))
+
+    def _evaluated(self, inputs: pa.Table) -> pa.Table:
+        try:
+            return self._database.project(inputs, ", ".join(self._selects))
+        except duckdb.Error:
+            for measure, select in zip(self._measures, self._selects, strict=False):
+                try:
+                    self._database.project(inputs, select)
+                except duckdb.Error as error:
+                    raise _invalid(measure, error) from error
+            raise
+
+
+def _value_sql(measure: MeasureSpec) -> str:
+    """Text such as "OVER" and infinity are bad readings, and so is a null whose record has the quality `bad`."""
+    given = expression(measure.expression)
+    number = f"try_cast({given} as double)"
+    if measure.kind == "count":
+        number = f"case when typeof({given}) = 'BOOLEAN' then {number} when {given} is not null then 1 end"
+    value = f"({number} <> 0)::double" if measure.kind in ("time_in", "starts") else number
+    return (
+        f"case when isfinite({number}) then {value} "
+        f"when {given} is not null or {_QUALITY}::varchar = 'bad' then 'nan'::double end"
+    )
+
+
+def _invalid(measure: MeasureSpec, error: Exception) -> Refused:
+    cause = str(error).partition("\n")[0]
+    hint = "a measure is an expression in DuckDB's SQL on the fields of one reading"
+    if "VARCHAR" in cause:
+        hint = "a field is stored as text; convert it with try_cast(… as double), or `hw topic correct --retype`"
+    return Refused(f"the measure `{measure.name}` is invalid: {cause}", hint=hint)
+
+
+def _with_keys(rows: pa.Table, keys: KeyFilter) -> pa.Table:
+    if keys.selects is None:
+        return rows
+    present = rows["key"].unique()
+    selected = present.filter(pa.array([keys.selects(key or "") for key in present.to_pylist()], pa.bool_()))
+    return rows if len(selected) == len(present) else rows.filter(pc.is_in(rows["key"], selected))
+
+
+def _with_whole_instants(tables: Iterator[pa.Table]) -> Iterator[pa.Table]:
+    rows = next(tables, None)
+    for following in tables:
+        assert rows is not None
+        continues = pc.and_(*(pc.equal(rows[name], following[name][0]) for name in ORDER))
+        end = len(rows) - pc.sum(continues).as_py()
+        if end:
+            yield rows.slice(0, end)
+        rows = pa.concat_tables([rows.slice(end), following]) if end < len(rows) else following
+    if rows is not None:
+        yield rows

@@ -1,0 +1,92 @@
+"""Reads the days of a range, and as many around it as its keys need.
+
+A cell must not depend on the requested range. So each key is resumed from its last reading before the range, however
+old, and a counter is followed until its next reading. The list of each day's keys finds these cheaply.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from functools import reduce
+
+from headworks.history.files.file_names import DAY_MS
+from headworks.history.reports.counters import EXCURSION_MS_MAX
+from headworks.history.reports.ledger import Ledger
+from headworks.history.reports.periods import Grid
+from headworks.history.reports.readings import day_span
+from headworks.history.reports.series import MEMORY_MS
+from headworks.history.reports.summaries import Run, Summaries, is_good
+from headworks.model.reports import ReportSpec
+
+CONTEXT_MS = MEMORY_MS + EXCURSION_MS_MAX + 2 * DAY_MS  # beyond a range, in which a reading can affect it
+_QUALITY, _VALUE = ":quality", ":value"  # no label has such a name
+_RunsByKey = dict[str, list[Run]]
+
+
+class Scan:
+    """`days` are those that have readings, in order."""
+
+    def __init__(self, report: ReportSpec, grid: Grid, days: list[int], summaries: Summaries, ledger: Ledger) -> None:
+        self._grid, self._summaries, self._ledger = grid, summaries, ledger
+        has_counter = any(measure.kind == "increase" for measure in report.measures)
+        oldest = bisect_left(days, (grid.start_ms - CONTEXT_MS) // DAY_MS)
+        first = bisect_left(days, (grid.start_ms - EXCURSION_MS_MAX * has_counter) // DAY_MS)
+        end = bisect_left(days, -(-grid.end_ms // DAY_MS))
+        self._before, self._within = days[oldest:first], days[first:end]
+        self._after = days[end:] if has_counter else []
+        self._pasts = [_RunsByKey() for _ in report.measures]  # the runs that determine the state after `_before`
+
+    def run(self) -> Iterator[str]:
+        """Feed the ledger, and yield the progress."""
+        yield from self._look_back()
+        self._ledger.add([[run for runs in past.values() for run in runs] for past in self._pasts])
+        for count, day in enumerate(self._within, 1):
+            edges = self._grid.edges_within(day_span(day))
+            for summary in self._summaries.of(day, edges, is_final=self._grid.now_ms not in edges):
+                self._ledger.add(summary)
+                yield f"reading day {count:,} of {len(self._within):,}"
+        for day in self._after:
+            yield from self._look_ahead(day)
+
+    def _look_back(self) -> Iterator[str]:
+        settled = set[str]()  # the keys that need no earlier day
+        for day in reversed(self._before):
+            keys = set(self._summaries.keys(day)) - settled
+            lacking = [{key for key in keys if self._lacks(number, key)} for number in range(len(self._pasts))]
+            settled |= keys.difference(*lacking)
+            latest = [_RunsByKey() for _ in self._pasts]
+            for summary in self._summaries.of(day) if any(lacking) else ():
+                for runs, needed, kept in zip(summary, lacking, latest, strict=True):
+                    for run in (run for run in runs if run.key in needed):
+                        kept[run.key] = self._followed_by(kept.get(run.key, []), run)
+                yield "looking for earlier readings"
+            for past, kept in zip(self._pasts, latest, strict=True):
+                past.update({key: reduce(self._followed_by, past.get(key, ()), runs) for key, runs in kept.items()})
+            yield "looking for earlier readings"
+
+    def _lacks(self, number: int, key: str) -> bool:
+        known = (self._state_set_by(run) for run in self._pasts[number].get(key, ()))
+        return self._ledger.has(number, key) and bool({_VALUE, *self._ledger.grouping.fields}.difference(*known))
+
+    def _followed_by(self, runs: Sequence[Run], run: Run) -> list[Run]:
+        """Append a run, and drop those that it supersedes."""
+        state = self._state_set_by(run)
+        return [*(earlier for earlier in runs if not self._state_set_by(earlier) <= state), run]
+
+    def _state_set_by(self, run: Run) -> set[str]:
+        state = set(self._ledger.grouping.field_labels(run.labels))
+        if run.first is not None:
+            state.update([_QUALITY, _VALUE] if is_good(run) else [_QUALITY])
+        return state
+
+    def _look_ahead(self, day: int) -> Iterator[str]:
+        start_ms = day_span(day).start
+        needed = [
+            {key for key, series in known.items() if series and series.needs(start_ms)} for known in self._ledger.series
+        ]
+        if any(needed) and not set[str]().union(*needed).isdisjoint(self._summaries.keys(day)):
+            for summary in self._summaries.of(day):
+                pairs = zip(summary, needed, strict=True)
+                self._ledger.add([[run for run in runs if run.key in keys] for runs, keys in pairs])
+                yield "looking for later readings"

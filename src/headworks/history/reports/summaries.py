@@ -1,0 +1,216 @@
+"""Reduces the readings of a day to runs, and caches them.
+
+Within a run, nothing happens that needs a decision: its readings have one key, lie in one slot, and are all good or
+all bad. They are at most `hold` apart, and a counter rises plausibly. `series.py` handles the steps between runs.
+
+A cache key covers the day's files and everything else that determines the runs, so nothing is ever invalidated.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from functools import lru_cache, reduce
+from typing import NamedTuple, Protocol
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from headworks.history.files.file_names import DAY_MS
+from headworks.history.reports.counters import ELAPSED_MS_MIN, Reading
+from headworks.history.reports.periods import MINUTE_MS
+from headworks.history.reports.readings import LABELS, KeyFilter, Readings, StoredDays, day_span
+from headworks.model.reports import MeasureKind, MeasureSpec
+
+CACHED_RUNS_MAX = 250_000  # of one day
+REREAD_DAYS_MAX = 4
+_AGGREGATES: dict[MeasureKind, str] = {"min": "min", "max": "max", "increase": "max"}  # the others are sums
+
+
+class Run(NamedTuple):
+    """The values are NaN if the readings are bad, and None if they only have labels.
+
+    `inner` is the measure's total within the run, and for a counter its largest step.
+    """
+
+    key: str
+    labels: str | None
+    first_ms: int
+    first: float | None
+    last_ms: int
+    last: float | None
+    inner: float | None
+
+
+Summary = list[list[Run]]  # by measure; the runs of a key are in order
+_decode_summary = msgspec.msgpack.Decoder(list[Summary]).decode
+
+
+class Cache(Protocol):
+    """Stores as many values as it has room for."""
+
+    def get(self, key: str) -> bytes | None:
+        """None if the key is missing."""
+
+    def put(self, key: str, value: bytes) -> None:
+        """Must not fail."""
+
+
+class Summaries:
+    """`identity` must change whenever the code, the expressions, the zone or the selected keys do."""
+
+    def __init__(
+        self,
+        measures: Sequence[MeasureSpec],
+        days: StoredDays,
+        readings: Readings,
+        keys: KeyFilter,
+        *,
+        cache: Cache,
+        identity: object,
+    ) -> None:
+        self._measures, self._days, self._readings, self._keys = measures, days, readings, keys
+        self._cache, self._identity = cache, hashlib.sha256(msgspec.msgpack.encode(identity)).digest()
+        self._values_of = lru_cache(REREAD_DAYS_MAX)(self._read_key)
+
+    def of(self, day: int, edges: Sequence[int] = (), *, is_final: bool = True) -> Iterator[Summary]:
+        """The runs of a day in parts. No run crosses one of the `edges`. Only final edges are worth caching."""
+        key = self._cache_key(day, self._identity, edges) if is_final else None
+        if key and (cached := self._cache.get(key)):
+            yield from _decode_summary(cached)
+            return
+        parts, count = list[Summary](), 0
+        for rows in self._readings.of(self._days.sources(day), self._keys):
+            summary = _summarize(rows, self._measures, day_span(day), edges)
+            count += sum(map(len, summary))
+            if count <= CACHED_RUNS_MAX:
+                parts.append(summary)
+            yield summary
+        if key and count <= CACHED_RUNS_MAX:
+            self._cache.put(key, msgspec.msgpack.encode(parts))
+
+    def keys(self, day: int) -> list[str]:
+        """All keys of a day. This is cheaper than its runs, and shared by all reports."""
+        key = self._cache_key(day, "keys")
+        if key and (cached := self._cache.get(key)):
+            return msgspec.msgpack.decode(cached, type=list[str])
+        keys = self._days.keys(day)
+        if key:
+            self._cache.put(key, msgspec.msgpack.encode(keys))
+        return keys
+
+    def readings_of(self, measure: int, run: Run) -> list[Reading]:
+        """The distinct readings in the run of a counter, in order."""
+        rows = self._values_of(run.first_ms // DAY_MS, run.key)
+        times, values = rows["time"], rows[str(measure)]
+        bounds = [pc.greater_equal(times, run.first_ms), pc.less_equal(times, run.last_ms)]
+        bounds += [pc.greater_equal(values, run.first), pc.less_equal(values, run.last)]
+        rows = rows.filter(reduce(pc.and_, bounds))
+        return sorted({*map(Reading, rows["time"].to_pylist(), rows[str(measure)].to_pylist())})
+
+    def _read_key(self, day: int, key: str) -> pa.Table:
+        return pa.concat_tables(self._readings.of(self._days.sources(day), KeyFilter(key.__eq__, [key])))
+
+    def _cache_key(self, day: int, *inputs: object) -> str | None:
+        if (fingerprint := self._days.fingerprint(day)) is None:
+            return None
+        return hashlib.sha256(msgspec.msgpack.encode(("report", day, fingerprint, inputs))).hexdigest()
+
+
+def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], day: range, edges: Sequence[int]) -> Summary:
+    keys, times = rows["key"].combine_chunks(), rows["time"].combine_chunks()
+    common = {"key": keys, "time": times, "key_number": _numbered(_changes(keys)), "slot": _slots(times, day, edges)}
+    if LABELS in rows.column_names:
+        common[LABELS] = rows[LABELS].combine_chunks()
+    instants = pc.or_(_changes(common["key_number"]), _changes(times))
+    summary = Summary()
+    for number, measure in enumerate(measures):
+        readings = pa.table(common | {"value": rows[str(number)].combine_chunks()})
+        if instants.false_count:  # the order of arrival must not matter
+            order = [(name, "ascending") for name in ("instant", "value", LABELS) if name != LABELS or name in common]
+            readings = readings.append_column("instant", _numbered(instants)).sort_by(order)
+        summary.append(_runs(_informative(readings), measure))
+    return summary
+
+
+def _informative(readings: pa.Table) -> dict[str, pa.Array]:
+    """The columns of the rows that have a value or new labels."""
+    if readings["value"].null_count:
+        is_kept = readings["value"].combine_chunks().is_valid()
+        if LABELS in readings.column_names:
+            changes = (_changes(readings[name].combine_chunks()) for name in ("key_number", LABELS))
+            is_kept = reduce(pc.or_, changes, is_kept)
+        readings = readings.filter(is_kept)
+    return {name: readings[name].combine_chunks() for name in readings.column_names}
+
+
+def _runs(columns: dict[str, pa.Array], measure: MeasureSpec) -> list[Run]:
+    times, values = columns["time"], columns["value"]
+    if not len(times):
+        return []
+    before = _shifted(values)
+    elapsed_ms = pc.subtract(times, _shifted(times))
+    states = pc.is_nan(values).cast(pa.int8()).fill_null(2)
+    constants = [columns[name] for name in ("key_number", "slot", LABELS) if name in columns]
+    breaks = reduce(pc.or_, map(_changes, [*constants, states]), pc.greater(elapsed_ms, measure.hold_ms))
+    if measure.kind == "increase":
+        breaks = pc.or_(breaks, _is_irregular(before, values, elapsed_ms, measure).fill_null(False))
+    match measure.kind:
+        case "integral" | "mean" | "time_in":
+            inner = pc.if_else(breaks, 0.0, pc.multiply(before, elapsed_ms.cast(pa.float64())))
+        case "increase":
+            inner = pc.if_else(breaks, 0.0, pc.subtract(values, before))
+        case "starts":
+            inner = pc.if_else(breaks, 0.0, pc.greater(values, before).cast(pa.float64()))
+        case _:
+            inner = values
+    grouped = pa.table({"run": _numbered(breaks), "inner": inner}).group_by("run", use_threads=False)
+    function = _AGGREGATES.get(measure.kind, "sum")
+    totals = grouped.aggregate([("inner", function)]).sort_by("run")[f"inner_{function}"]
+    firsts = pc.indices_nonzero(breaks).cast(pa.int64())
+    lasts = pc.subtract(pa.concat_arrays([firsts[1:], pa.array([len(times)])]), 1)
+    labels = columns[LABELS].take(firsts) if LABELS in columns else pa.nulls(len(firsts))
+    ends = [column.take(indices) for indices in (firsts, lasts) for column in (times, values)]
+    return list(map(Run, *(column.to_pylist() for column in (columns["key"].take(firsts), labels, *ends, totals))))
+
+
+def _is_irregular(before: pa.Array, values: pa.Array, elapsed_ms: pa.Array, measure: MeasureSpec) -> pa.Array:
+    """The steps that `Counter` may not count as they are, or must note."""
+    rise = pc.subtract(values, before)
+    is_irregular = pc.or_(pc.less(rise, 0.0), pc.greater(rise, before))
+    if measure.max_rate is None:
+        return is_irregular
+    elapsed_s = pc.divide(pc.max_element_wise(elapsed_ms, ELAPSED_MS_MIN).cast(pa.float64()), 1000.0)
+    return pc.or_(is_irregular, pc.greater(rise, pc.multiply(elapsed_s, float(measure.max_rate))))
+
+
+def _slots(times: pa.Array, day: range, edges: Sequence[int]) -> pa.Array:
+    """How many edges precede each time. Only those of gaps and of the present lie within a minute."""
+    aligned = [edge for edge in edges if edge % MINUTE_MS == 0]
+    by_minute = pa.array([bisect_right(aligned, start_ms) for start_ms in day[::MINUTE_MS]], pa.int32())
+    slots = by_minute.take(pc.divide(pc.subtract(times, day.start), MINUTE_MS))
+    for edge in set(edges).difference(aligned):
+        slots = pc.add(slots, pc.greater_equal(times, edge).cast(pa.int32()))
+    return slots
+
+
+def _shifted(column: pa.Array) -> pa.Array:
+    """The previous value of each row. The first row has its own."""
+    return pa.concat_arrays([column[:1], column[:-1]])
+
+
+def _changes(column: pa.Array) -> pa.Array:
+    """Whether each row is the first, or differs from the previous one."""
+    return pa.concat_arrays([pa.array([True]), pc.not_equal(column[1:], column[:-1])])
+
+
+def _numbered(breaks: pa.Array) -> pa.Array:
+    return pc.cumulative_sum(breaks.cast(pa.int32()))
+
+
+def is_good(run: Run) -> bool:
+    """Whether a run has usable values."""
+    return run.first is not None and not math.isnan(run.first)

@@ -1,0 +1,7 @@
+"""Runs the reports of a platform for `hw report`, queries and the console. `history/reports/` computes their cells.
+
+ranges.py     the periods that a request asks for
+running.py    opens the history, and computes the report
+display.py    values and times as people read them
+documents.py  CSV and JSON; `workbook.py` writes XLSX, and `mailing.py` sends it
+"""

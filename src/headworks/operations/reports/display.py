@@ -1,0 +1,87 @@
+"""The values and times of a report as people read them, in a terminal, a mail or a workbook. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from datetime import time
+from functools import cache
+
+from headworks.history.reports.periods import Calendar
+from headworks.history.reports.table import Column, Row, Table
+
+INCOMPLETE_MARK, NO_VALUE = "*", "-"
+LEGEND = f"{INCOMPLETE_MARK} incomplete: some readings are missing"
+DIGITS, DECIMALS_MAX = 4, 10  # of a column's largest value
+
+
+def heading(column: Column) -> str:
+    """The name with the unit."""
+    return f"{column.name} ({column.unit})" if column.unit else column.name
+
+
+def decimals_of(table: Table, index: int) -> int:
+    """The decimal places of a column of numbers."""
+    if (declared := table.columns[index].decimals) is not None:
+        return declared
+    values = [abs(value) for row in table.rows if (value := row[index]) and math.isfinite(value)]
+    if all(map(float.is_integer, values)):
+        return 0
+    return min(max(1, DIGITS - 1 - math.floor(math.log10(max(values)))), DECIMALS_MAX)
+
+
+def has_only_dates(table: Table, index: int, calendar: Calendar) -> bool:
+    """Whether all times of a column are at midnight."""
+    times_ms = {row[index] for row in table.rows} - {None}
+    return all(calendar.local(time_ms).time() == time() for time_ms in times_ms)
+
+
+def range_text(span: range, calendar: Calendar) -> str:
+    """Whole days are given by their first and last date."""
+    start, end = calendar.local(span.start), calendar.local(span.stop)
+    if start.time() != time() or end.time() != time():
+        return f"{start:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M}"
+    first, last = start.date(), calendar.local(span.stop - 1).date()
+    return str(first) if first == last else f"{first} to {last}"
+
+
+class TextTable:
+    """The columns that a person needs. Instead of the coverage of each measure, incomplete values have a mark."""
+
+    def __init__(self, table: Table, calendar: Calendar, omitted: tuple[str, ...] = ("until",)) -> None:
+        self._table, self._calendar = table, calendar
+        shown = [
+            index
+            for index, column in enumerate(table.columns)
+            if column.name not in omitted
+            and (column.type != "coverage" or column.name == "coverage")
+            and (column.name != "notes" or any(row[index] for row in table.rows))
+        ]
+        self.columns = [table.columns[index] for index in shown]
+        self._formats = list(map(self._format, shown))
+        self.has_marks = False  # in the rows so far
+
+    def rows(self) -> Iterator[list[str]]:
+        """The text of each cell."""
+        return ([text_of(row) for text_of in self._formats] for row in self._table.rows)
+
+    def _format(self, index: int) -> Callable[[Row], str]:
+        column = self._table.columns[index]
+        if column.type == "text":
+            return lambda row: row[index] or ("" if column.name == "notes" else NO_VALUE)
+        if column.type == "coverage":
+            return lambda row: NO_VALUE if row[index] is None else f"{math.floor(round(row[index] * 1000, 6)) / 10:g} %"
+        if column.type == "time":
+            pattern = "%Y-%m-%d" if has_only_dates(self._table, index, self._calendar) else "%Y-%m-%d %H:%M"
+            clock = cache(lambda time_ms: f"{self._calendar.local(time_ms):{pattern}}")
+            return lambda row: NO_VALUE if row[index] is None else clock(row[index])
+        decimals, rated_by = decimals_of(self._table, index), self._table.position(column.coverage)
+
+        def number(row: Row) -> str:
+            if row[index] is None:
+                return f"{NO_VALUE} "
+            is_incomplete = rated_by is not None and row[rated_by] is not None and row[rated_by] < 1
+            self.has_marks |= is_incomplete
+            return f"{row[index]:,.{decimals}f}{INCOMPLETE_MARK if is_incomplete else ' '}"
+
+        return number

@@ -1,0 +1,172 @@
+"""Computes reports in process, and by a naive reference that reads every row and shares no code with the product."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from datetime import datetime
+from itertools import pairwise
+from zoneinfo import ZoneInfo
+
+from headworks.devices.labels import TopicLabels
+from headworks.history.files.row_groups import ANY_TIME
+from headworks.history.reports.computing import History, compute
+from headworks.history.reports.periods import Calendar
+from headworks.history.reports.readings import StoredDays
+from headworks.model.reports import MeasureSpec, ReportSpec, ShiftSpec
+from headworks.operations.reports.running import ComputedReport, finished
+
+BERLIN = ZoneInfo("Europe/Berlin")
+SHIFTS = (ShiftSpec("early", 360), ShiftSpec("late", 840), ShiftSpec("night", 1320))
+MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
+FOREVER = 0.0
+
+
+def local(text):
+    return round(datetime.fromisoformat(text).replace(tzinfo=BERLIN).timestamp() * 1000)
+
+
+def measure(kind, expression="v", hold_s=FOREVER, name=None, **settings):
+    return MeasureSpec(name or kind, kind, expression, hold_s, **settings)
+
+
+def report_of(*measures, **settings):
+    return ReportSpec("r", "A report", "readings", measures, **settings)
+
+
+class MemoryCache(dict):
+    def put(self, key, value):
+        self[key] = value
+
+
+def computed(history, report, start_ms, end_ms, *, cache=None, gaps=(), now_ms=None, labels=None):
+    """`history` is an `ArchivedTopic`."""
+    calendar = Calendar(BERLIN, SHIFTS, report.day_starts_minute)
+    starts = calendar.starts(report.per, range(start_ms, end_ms))
+    days = StoredDays(history.snapshot(), [], ANY_TIME)
+    source = History(days, gaps, labels or TopicLabels(), MemoryCache() if cache is None else cache)
+    steps = compute(report, calendar, starts, source, now_ms=now_ms or local("2027-01-01"), scratch=history.path.parent)
+    return ComputedReport(report, calendar, range(starts[0], starts[-1]), finished(steps))
+
+
+def objects(table):
+    return [dict(zip((column.name for column in table.columns), row, strict=True)) for row in table.rows]
+
+
+def cells_of(history, report, start_ms, end_ms, **options):
+    return objects(computed(history, report, start_ms, end_ms, **options).result.cells)
+
+
+# --- the reference. Readings are the sorted (time, value) of one key; a bad one has NaN.
+
+
+def overlap(start, end, period):
+    return max(0, min(end, period.stop) - max(start, period.start))
+
+
+def held_spans(readings, hold_ms, gaps):
+    for (start, value), (following, _) in pairwise([*readings, (math.inf, None)]):
+        edges = [edge for gap in gaps for edge in (gap.start, gap.stop) if edge > start]
+        if not math.isnan(value):
+            yield start, min(following, start + hold_ms, *edges), value
+
+
+def reference_cell(spec, readings, period, gaps):
+    """The value, the covered milliseconds, and the guesses about a counter."""
+    good = [reading for reading in readings if not math.isnan(reading[1])]
+    spans = list(held_spans(readings, spec.hold_ms, gaps))
+    if spec.kind == "increase" and spec.hold_s:
+        spans = [(start, end, 0) for (start, _), (end, _) in pairwise(good) if end - start <= spec.hold_ms]
+    held = [(overlap(start, end, period), value) for start, end, value in spans if overlap(start, end, period)]
+    held_ms = sum(length for length, _ in held)
+    clipped = [(max(start, period.start), min(end, period.stop)) for start, end, _ in spans]
+    covered_ms = held_ms - sum(overlap(start, end, gap) for start, end in clipped for gap in gaps)
+    inside = [value for time, value in good if time in period]
+    if spec.kind == "increase":
+        shares, guesses = counter_shares(spec, sorted(set(good)), period)
+        return sum(shares) if shares or held else None, covered_ms, guesses
+    if not (held or inside):
+        return None, covered_ms, set()
+    area, values = sum(length * value for length, value in held), [value for _, value in held] + inside
+    results = {
+        "integral": area / HOUR,
+        "mean": area / held_ms if held_ms else None,
+        "time_in": sum(length for length, value in held if value) / HOUR,
+        "min": min(values),
+        "max": max(values),
+        "last": values[-1],
+        "sum": sum(inside),
+        "count": len(inside),
+        "starts": sum(1 for (_, before), (time, value) in pairwise(good) if time in period and value and not before),
+    }
+    return results[spec.kind], covered_ms, set()
+
+
+def counter_shares(spec, readings, period):
+    shares, guesses = [], set()
+    for start, end, increase, guess in counter_steps(readings, spec.resets, spec.rollover, spec.max_rate):
+        if not spec.hold_s or spec.resets or start == end:
+            if (max(start, end - 1) if spec.hold_s else end) not in period:
+                continue
+            shares.append(increase)
+        elif overlap(start, end, period):
+            elapsed = (min(max(edge - start, 0), end - start) for edge in (period.start, period.stop))
+            before, after = (
+                increase * ms // (end - start) if increase % 1 == 0 else increase * ms / (end - start) for ms in elapsed
+            )
+            shares.append(after - before)
+        else:
+            continue
+        guesses |= {guess} - {""}
+    return shares, guesses
+
+
+def counter_steps(readings, resets, rollover, max_rate):
+    def is_possible(rise, ms):
+        return rise >= 0 and (max_rate is None or rise <= max(ms, 1000) / 1000 * max_rate)
+
+    steps, levels = [], []
+    t0, v0 = readings[0] if readings else (0, 0)
+    for (t, v), (t_next, v_next) in pairwise([*readings[1:], (math.inf, 0)]):
+        levels = [level for level in levels if t - level[0] <= 7 * DAY][-32:]
+        if not resets and v > v_next >= v0 > 0 and t_next - t <= 7 * DAY:
+            steps.append((t, t, 0, "glitch"))
+            continue
+        rise, guess = v - v0, ""
+        for number, (_, old_t, old, size, count) in enumerate(levels):
+            returns = v0 < old <= v if size < 0 else v < v0
+            is_declared = resets and is_possible(rise, t - t0) and -size >= old / 10
+            if returns and not is_declared and abs(rise) > abs(size) / 2 and is_possible(v - old, t - old_t):
+                del steps[count:], levels[number:]
+                t0, rise, guess = old_t, v - old, "glitch"
+                break
+        else:
+            wrapped = rise + (rollover or 0)
+            if is_possible(rise, t - t0):
+                guess = "jump" if rise > v0 and not (resets or rollover or max_rate) else ""
+            elif (
+                rollover and rise < 0 and is_possible(wrapped, t - t0) and wrapped < rollover / (2 if max_rate else 10)
+            ):
+                rise = wrapped
+            else:
+                levels.append((t, t0, v0, rise, len(steps)))
+                is_reset = rise < 0 and (-rise >= v0 / 10 if resets else v <= v0 / 10) and is_possible(v, t - t0)
+                rise, guess = (v, "" if resets else "reset") if is_reset else (0, "jump")
+        steps.append((t0, t, rise, guess))
+        t0, v0 = t, v
+    return steps
+
+
+def readings_by_key(rows, spec):
+    """Bad readings sort last within an instant."""
+    by_key, field = defaultdict(list), spec.expression
+    for row in rows:
+        if (value := row.get(field)) is not None:
+            by_key[row["key"]].append(
+                (row["time"], float(bool(value)) if spec.kind in ("time_in", "starts") else value)
+            )
+        elif row.get("quality") == "bad":
+            by_key[row["key"]].append((row["time"], math.nan))
+    return {
+        key: sorted(items, key=lambda item: (item[0], math.isnan(item[1]), item[1])) for key, items in by_key.items()
+    }
