@@ -53,10 +53,10 @@ REGISTERS = (
 STORM = len(REGISTERS)
 
 
-def step(plant: Plant, seconds: float, chance: random.Random) -> Plant:
+def step(plant: Plant, seconds: float, chance: random.Random, step_s_max: float = STEP_S_MAX) -> Plant:
     """Advance the simulation by a number of seconds. The result is deterministic for a given random seed."""
     while seconds > 0:
-        part = min(seconds, STEP_S_MAX)
+        part = min(seconds, step_s_max)
         plant, seconds = _small_step(plant, part, chance), seconds - part
     return plant
 

@@ -34,6 +34,21 @@ alerts:                     # add `to: smtp://…` to be notified
   rules:
     high-level: {topic: readings, when: level > 3, until: level < 2.5, message: "{key}: the tank is at {level:.1f} m"}
 
+shifts: {early: "06:00", late: "14:00", night: "22:00"}
+reports:                    # `hw report pumping`
+  pumping:
+    title: Pumping by shift
+    topic: readings
+    keys: csv:pumps.csv
+    by: district
+    per: shift
+    period: 3d
+    hold: 5m                # how long a reading is valid
+    measures:
+      volume: {integral: flow, unit: m³}
+      running: {time_in: flow > 10, unit: h}
+      starts: {starts: flow > 10}
+
 console: {}
 dashboards:
   pumps:
@@ -56,6 +71,11 @@ tasks:                      # your own programs that run to completion
     trigger: {cron: "*/5 * * * *"}
     retries: 3
     depends_on: {pumps: ready}
+
+  history:                  # loads five simulated days into a new station
+    command: [python, history.py]
+    trigger: on-start
+    depends_on: {archive: ready}
 
   storm:                    # `hw run storm` floods a tank, which raises the alarm
     command: [python, storm.py, --port, "${plc_port}"]

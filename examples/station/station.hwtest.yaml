@@ -19,3 +19,18 @@ tests:
         - {key: pump-1, value: {level: 2.0, quality: good}}
     expect:
       minutes: [{key: pump-1, value: {level: 1.5, readings: 2}}]
+
+  a pump that runs across a change of shift counts in both:
+    start: 2026-03-02T13:56:00Z
+    input:
+      readings:
+        - {key: pump-3, time: 0m, value: {flow: 0}}
+        - {key: pump-3, time: 1m, value: {flow: 120}}
+        - {key: pump-3, time: 5m, value: {flow: 0}}
+    until: 6m
+    reports:
+      pumping:
+        - {shift: early, district: Harbour, volume: null, coverage: 0}
+        - {shift: early, district: Old town, volume: 6, running: 0.05, starts: 1}
+        - {shift: late, district: Harbour, volume: null, coverage: 0}
+        - {shift: late, district: Old town, volume: 2, starts: 0, coverage: 1}

@@ -29,7 +29,9 @@ def station() -> Iterator[Site]:
 
 
 def test_the_station_collects_reports_and_raises_its_alarm(station: Site) -> None:
-    assert "2 tests passed" in station.hw("test").good().out
+    assert "3 tests passed" in station.hw("test").good().out
+    shifts = station.hw("report", "pumping", "--last", "day", "--json").good().json["rows"]
+    assert len(shifts) == 6 and all(row["volume"] > 100 and row["coverage"] > 0 for row in shifts)
     for name in ("plc", "pumps"):
         pid = station.units()[name]["pid"]
         os.kill(pid, signal.SIGKILL)

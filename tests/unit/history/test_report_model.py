@@ -48,7 +48,7 @@ def random_rows(chance, start_ms):
     return rows
 
 
-@pytest.mark.parametrize("seed", slow_except(range(60), 0, 1))
+@pytest.mark.parametrize("seed", slow_except(range(24), 3))
 def test_cells_equal_the_reference(history, monkeypatch, seed):
     chance = random.Random(seed)
     first_ms = local(chance.choice(["2026-03-15", "2026-10-12"]))

@@ -33,6 +33,8 @@ stages:
 alerts:
   rules:
     high: {topic: raw, when: n > 5, for: 10m}
+reports:
+  hourly: {topic: copy, per: hour, hold: 1h, measures: {used: {increase: n}}}
 """
 
 
@@ -58,6 +60,16 @@ def test_payloads_pass_through_fields_windows_and_lookups(copy):
       expect: {"stage:sums": [{time: 0s, value: {n: 0.3}}], named: [{key: 7, value: {site: South}}]}"""
     diff = ['- {key: "7", value: {"site": "South"}}', '+ {key: "7", value: {"site": "North"}}']
     assert failures(copy, body) == {"expect named": diff}
+
+
+def test_a_report_is_computed_from_the_results_of_stages(copy):
+    readings = "[{key: 7, time: 30m, value: {n: 10}}, {key: 7, time: 90m, value: {n: 14}}]"
+    rows = "[{time: 0s, key: 7, used: 2, coverage: 0.5}, {until: 2h, used: 3}]"
+    for topic in ("raw", "copy"):
+        (diff,) = failures(copy, f"input: {{{topic}: {readings}}}, reports: {{hourly: {rows}}}").values()
+        assert diff[1] == "- {used: 3, until: 2026-01-01T02:00:00Z}" and "used: 2.0" in diff[2]
+    (diff,) = failures(copy, f"input: {{raw: {readings}}}, reports: {{hourly: [{{kwh: 1}}]}}").values()
+    assert "no column `kwh`" in diff[0]
 
 
 def test_dead_letters_fail_a_test_unless_they_are_expected(copy):

@@ -25,7 +25,7 @@ class History(NamedTuple):
     days: StoredDays
     gaps: Sequence[range]
     labels: TopicLabels
-    cache: Cache
+    cache: Cache | None
     version: object = ""
 
 

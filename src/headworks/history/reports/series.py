@@ -112,6 +112,8 @@ class Series:
             totals.add(cell, run.inner + (run.first if was_stopped else 0.0))
         elif kind != "increase":
             totals.add(cell, run.inner)
+        elif run.first_ms < run.last_ms:  # the increase is booked once it is final
+            totals.add(cell, 0.0)
 
     def _cover(self, totals: Totals, slot: int, length_ms: int) -> int:
         """Count time with a value, and return its cell."""

@@ -69,7 +69,7 @@ class Summaries:
         readings: Readings,
         keys: KeyFilter,
         *,
-        cache: Cache,
+        cache: Cache | None,
         identity: object,
     ) -> None:
         self._measures, self._days, self._readings, self._keys = measures, days, readings, keys
@@ -79,7 +79,7 @@ class Summaries:
     def of(self, day: int, edges: Sequence[int] = (), *, is_final: bool = True) -> Iterator[Summary]:
         """The runs of a day in parts. No run crosses one of the `edges`. Only final edges are worth caching."""
         key = self._cache_key(day, self._identity, edges) if is_final else None
-        if key and (cached := self._cache.get(key)):
+        if cached := self._cached(key):
             yield from _decode_summary(cached)
             return
         parts, count = list[Summary](), 0
@@ -89,17 +89,16 @@ class Summaries:
             if count <= CACHED_RUNS_MAX:
                 parts.append(summary)
             yield summary
-        if key and count <= CACHED_RUNS_MAX:
-            self._cache.put(key, msgspec.msgpack.encode(parts))
+        if count <= CACHED_RUNS_MAX:
+            self._store(key, parts)
 
     def keys(self, day: int) -> list[str]:
         """All keys of a day. This is cheaper than its runs, and shared by all reports."""
         key = self._cache_key(day, "keys")
-        if key and (cached := self._cache.get(key)):
+        if cached := self._cached(key):
             return msgspec.msgpack.decode(cached, type=list[str])
         keys = self._days.keys(day)
-        if key:
-            self._cache.put(key, msgspec.msgpack.encode(keys))
+        self._store(key, keys)
         return keys
 
     def readings_of(self, measure: int, run: Run) -> list[Reading]:
@@ -113,6 +112,13 @@ class Summaries:
 
     def _read_key(self, day: int, key: str) -> pa.Table:
         return pa.concat_tables(self._readings.of(self._days.sources(day), KeyFilter(key.__eq__, [key])))
+
+    def _cached(self, key: str | None) -> bytes | None:
+        return None if self._cache is None or key is None else self._cache.get(key)
+
+    def _store(self, key: str | None, value: object) -> None:
+        if self._cache is not None and key is not None:
+            self._cache.put(key, msgspec.msgpack.encode(value))
 
     def _cache_key(self, day: int, *inputs: object) -> str | None:
         if (fingerprint := self._days.fingerprint(day)) is None:

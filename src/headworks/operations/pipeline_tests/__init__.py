@@ -3,6 +3,7 @@
 cases.py          reads a test file
 working_copy.py   loads the stages without a platform or secrets
 execution.py      runs a test
+report_rows.py    computes a report from the records of a test
 differences.py    compares expected and actual results
 recording.py      writes real records as a test
 """

@@ -23,13 +23,15 @@ SUFFIX = ".hwtest.yaml"
 STAGE_PREFIX = "stage:"  # distinguishes a stage from a topic of the same name
 DEFAULT_START_MS = 1_767_225_600_000  # 2026-01-01 UTC
 INTERVAL_MS = 1000  # between input records without a time
-Entry = dict[str, Any]  # the specified properties of a record, an alarm or a dead letter; `time` is in milliseconds
-Section = Literal["expect", "alarms", "dead_letters"]
+TIME_KEYS = ("time", "until")
+Entry = dict[str, Any]  # the specified properties of a record, alarm, dead letter or row; times are in milliseconds
+Section = Literal["expect", "alarms", "dead_letters", "reports"]
 _RECORD_KEYS = ("key", "time", "headers", "value")
 _ENTRY_KEYS: dict[Section, Sequence[str]] = {
     "expect": _RECORD_KEYS,
     "alarms": ("subject", "state", "text"),
     "dead_letters": (*_RECORD_KEYS, "reason"),
+    "reports": (),  # any of its columns
 }
 
 
@@ -42,7 +44,7 @@ class Input(NamedTuple):
 
 
 class Expectation(NamedTuple):
-    """Everything that a topic, stage or rule must produce."""
+    """Everything that a topic, stage, rule or report must produce."""
 
     section: Section
     name: str
@@ -115,7 +117,7 @@ class _Parser:
             for subject, at, items in self._lists(test.get(section))
         ]
         if not (inputs and expectations) and len(self._report.errors) == error_count:
-            self._report.add(location, "a test needs `input`, and `expect`, `alarms` or `dead_letters`")
+            self._report.add(location, "a test needs `input`, and `expect`, `alarms`, `dead_letters` or `reports`")
         until_ms = self._time(test.get("until"), start_ms) if "until" in test.entries else 0
         has_start = "start" in test.entries
         first_ms = min((source.records[0].timestamp_ms for source in inputs if source.records), default=start_ms)
@@ -162,8 +164,10 @@ class _Parser:
     def _entry(self, node: Node, keys: Sequence[str], start_ms: int) -> Entry:
         entry: Entry = {}
         for key, child in self.mapping(node, keys).entries.items():
-            if key == "time":
+            if key in TIME_KEYS:
                 entry[key] = self._time(child, start_ms)
+            elif not keys:
+                entry[key] = _json_value(child)
             elif key == "headers":
                 entry[key] = {name: _text(value) for name, value in self.mapping(child).entries.items()}
             else:

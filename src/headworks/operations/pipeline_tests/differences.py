@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from headworks.model.wire_format import without_schema_id
-from headworks.operations.pipeline_tests.cases import Entry
+from headworks.operations.pipeline_tests.cases import TIME_KEYS, Entry
 from headworks.records.record_fields import text_of
 from headworks.records.typed_records import encode_exact
 from headworks.streams.log.record_batch import Record
@@ -42,7 +42,7 @@ def entry_of(record: Record, *, with_headers: bool = True) -> Entry:
 
 def entry_text(entry: Entry) -> str:
     """One line of YAML."""
-    parts = (f"{key}: {_time_text(value) if key == 'time' else yaml_value(value)}" for key, value in entry.items())
+    parts = (f"{key}: {_time_text(value) if key in TIME_KEYS else yaml_value(value)}" for key, value in entry.items())
     return f"{{{', '.join(parts)}}}"
 
 

@@ -12,7 +12,9 @@ import msgspec
 from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.errors import Error, Refused
+from headworks.extras import install_command, is_installed
 from headworks.model.alert_rules import rule_unit
+from headworks.model.reports import ReportSpec
 from headworks.model.stage_graph import reachable
 from headworks.model.stages import is_topic, without_topic_options
 from headworks.names import short
@@ -66,7 +68,9 @@ class Execution:
         reached = reachable(self._specs, (name for names in self._readers.values() for name in names))
         checked = set[str]()
         for expectation in self._case.expectations:
-            if not (writers := set(self._writers_of(expectation)).intersection(reached)):
+            writers = set(self._writers_of(expectation)).intersection(reached)
+            is_fed = expectation.section == "reports" and self._report(expectation).topic in self._readers
+            if not (writers or is_fed):
                 raise _misfit(expectation.location, f"no input of the test leads to `{expectation.name}`")
             checked |= writers
         tables = {table for spec in self._specs.values() for table in spec.lookups}
@@ -77,7 +81,8 @@ class Execution:
     def _readers_of(self, source: Input) -> list[str]:
         if source.name.startswith(STAGE_PREFIX):
             return [self._stage_named(source.name, source.location)]
-        if readers := [name for name, spec in self._specs.items() if spec.source == source.name]:
+        readers = [name for name, spec in self._specs.items() if spec.source == source.name]
+        if readers or any(report.topic == source.name for report in self._copy.platform.reports):
             return readers
         hint = self._topic_hint(source.name, [spec.source for spec in self._specs.values() if is_topic(spec.source)])
         raise _misfit(source.location, f"no stage or rule reads the topic `{source.name}`", hint)
@@ -89,12 +94,24 @@ class Execution:
             for unit in filter(rules.__contains__, map(rule_unit, (f"{self._copy.app}/{name}", name))):
                 return [unit]
             raise _misfit(location, f"there is no rule `{name}`", did_you_mean(name, rules.values(), "rules"))
+        if section == "reports":
+            return [
+                stage for stage, spec in self._specs.items() if self._report(expectation).topic in spec.target_topics
+            ]
         if section == "dead_letters" or name.startswith(STAGE_PREFIX):
             return [self._stage_named(name, location)]
         if writers := [stage for stage, spec in self._specs.items() if name in spec.target_topics]:
             return writers
         hint = self._topic_hint(name, [topic for spec in self._specs.values() for topic in spec.target_topics])
         raise _misfit(location, f"no stage writes to the topic `{name}`", hint)
+
+    def _report(self, expectation: Expectation) -> ReportSpec:
+        reports = {report.name: report for report in self._copy.platform.reports}
+        if (name := expectation.name) not in reports:
+            raise _misfit(expectation.location, f"there is no report `{name}`", did_you_mean(name, reports, "reports"))
+        if not is_installed("query"):
+            raise _misfit(expectation.location, "the extra `reports` is not installed", install_command("reports"))
+        return reports[name]
 
     def _topic_hint(self, name: str, topics: Sequence[str]) -> str:
         return did_you_mean(name, [*topics, *(STAGE_PREFIX + short(stage) for stage in self._specs)])
@@ -158,20 +175,33 @@ class Execution:
                 entries += map(entry_of, output.records)
         return entries
 
+    def _differences(self, expectation: Expectation, warnings: list[str]) -> list[str]:
+        if expectation.section != "reports":
+            return differences(expectation.entries, self.actual(expectation))
+        from headworks.operations.pipeline_tests.report_rows import as_rows, report_result
+
+        report = self._report(expectation)
+        records = [record for source in self._case.inputs if source.name == report.topic for record in source.records]
+        for output in self._outputs:
+            records += output.records if report.topic in map(without_topic_options, output.targets) else ()
+        result = report_result(self._copy.platform, report, records, self._case.until_ms)
+        warnings += (f"{report.name}: {warning}" for warning in result.warnings)
+        return differences(*as_rows(expectation.entries, result.cells))
+
     def verdict(self) -> Verdict:
         """Run the test. Dead letters fail it unless they are expected."""
         case = self._case
-        try:
-            warnings = [f"{short(stage)}: {warning}" for stage, warning in self.run().items()]
-        except Error as error:
-            return Verdict(case.name, str(case.location), False, [Failure("error", str(error).splitlines())], [])
         listed = {self._writers_of(item)[0] for item in case.expectations if item.section == "dead_letters"}
         implied = [Expectation("dead_letters", name, case.location, []) for name in self._stages if name not in listed]
-        failures = [
-            Failure(f"{expectation.section} {short(expectation.name)}", diff)
-            for expectation in (*case.expectations, *implied)
-            if (diff := differences(expectation.entries, self.actual(expectation)))
-        ]
+        try:
+            warnings = [f"{short(stage)}: {warning}" for stage, warning in self.run().items()]
+            failures = [
+                Failure(f"{expectation.section} {short(expectation.name)}", diff)
+                for expectation in (*case.expectations, *implied)
+                if (diff := self._differences(expectation, warnings))
+            ]
+        except Error as error:
+            return Verdict(case.name, str(case.location), False, [Failure("error", str(error).splitlines())], [])
         return Verdict(case.name, str(case.location), not failures, failures, warnings)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from datetime import time
 
 import msgspec
@@ -62,7 +61,7 @@ def requested_span(request: ReportRequest, report: ReportSpec, calendar: Calenda
     return span
 
 
-def period_starts(per: str, span: range, calendar: Calendar) -> Sequence[int]:
+def period_starts(per: str, span: range, calendar: Calendar) -> list[int]:
     """A range grows to whole periods, except that a shift belongs to the day on which it begins."""
     starts = calendar.starts(per, span)
     return starts[1:] if per == SHIFT and starts[0] < span.start and len(starts) > 2 else starts

@@ -131,11 +131,12 @@ class _Attempt:
         margin_ms = _LONGEST_PERIOD_MS + CONTEXT_MS
         first_day, end_day = max(0, span.start - margin_ms) // DAY_MS, (span.stop + margin_ms) // DAY_MS
         days = yield from self._open(range(first_day * DAY_MS, end_day * DAY_MS), span)
-        if not span.start:
+        if span.start:
+            starts = period_starts(report.per, span, self._calendar)
+        else:
             times_ms = (day * DAY_MS for day in days.numbers)
             first_ms = next((at for at in times_ms if CLOCK_UNSET_BEFORE * 1000 <= at < span.stop), span.stop - 1)
-            span = range(first_ms, span.stop)
-        starts = period_starts(report.per, span, self._calendar)
+            starts = self._calendar.starts(report.per, range(first_ms, span.stop))
         labels = topic_labels(platform.units.values(), platform.topics.values(), report.topic)
         history = History(days, self._gaps, labels, self._cache, (code_versions(), duckdb.__version__))
         result = yield from compute(report, self._calendar, starts, history, now_ms=now_ms, scratch=self._scratch)
