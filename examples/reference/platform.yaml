@@ -62,6 +62,8 @@ dashboards:                     # pages of the web console
       - {value: celsius, key: "pump-*", title: Temperature, unit: °C, decimals: 1}
       - {value: running, labels: line=2, words: [stopped, running]}
       - {trend: celsius, compare: [{field: setpoint}]}
+      - {bars: pumping.kwh, per: day, period: 30d}
+      - {table: pumping}
 
 shifts: {day: "06:00", night: "18:00"}   # each lasts until the next begins
 reports:                        # totals from a topic's history; see `hw report`

@@ -363,7 +363,7 @@ class Loading:
             self.console = build_console(declared, settings.console)
             self.shifts = build_shifts(declared, settings.shifts)
             self.reports = build_reports(declared, settings.reports)
-            self.dashboards = build_dashboards(declared, settings.dashboards)
+            self.dashboards = build_dashboards(declared, settings.dashboards, self.reports)
             self.streams = build_streams(declared, settings.engines.streams, self.checks)
             self.store = build_store(declared, settings.engines.store, self.checks)
             self.values = build_values(declared, self.binder.engine(declared, "values", settings.engines.values))

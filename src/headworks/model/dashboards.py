@@ -24,7 +24,11 @@ class ComparedSpec(msgspec.Struct, frozen=True):
 
 
 class PanelSpec(msgspec.Struct, frozen=True):
-    """One field of a topic for each matching key: its latest value or, with `trend`, a chart."""
+    """One field of a topic for each matching key: its latest value or, with `trend`, a chart.
+
+    A panel with `table` or `bars` shows a report instead. Version 0.4.0 takes it for a value, so its `field` is one
+    that no reading has: an empty panel is better than a meter's total under the title of its consumption.
+    """
 
     topic: str
     field: str
@@ -36,6 +40,10 @@ class PanelSpec(msgspec.Struct, frozen=True):
     decimals: Annotated[int | None, Since("0.5.0", restarts=False, ignorable=True)] = None
     words: Annotated[tuple[str, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()  # for 0 or false, 1, …
     compare: Annotated[tuple[ComparedSpec, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
+    table: Annotated[str, Since("0.5.0", restarts=False, ignorable=True)] = ""  # REPORT
+    bars: Annotated[str, Since("0.5.0", restarts=False, ignorable=True)] = ""  # REPORT.MEASURE
+    per: Annotated[str, Since("0.5.0", restarts=False, ignorable=True)] = ""
+    period_s: Annotated[float | None, Since("0.5.0", restarts=False, ignorable=True)] = None
 
 
 class DashboardSpec(msgspec.Struct, frozen=True):

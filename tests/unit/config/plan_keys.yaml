@@ -64,6 +64,12 @@
 - {section: Dashboard, at: dashboards.d, with: {topic: t, panels: [{value: c}]}, set: {title: T, topic: u, period: 6h}}
 - {section: DashboardPanel, at: dashboards.d.panels.0, with: {topic: t, value: c}, set: {value: d, topic: u, key: k, title: T, unit: K, labels: a=b, decimals: 0, words: [a, b]}}
 - {section: DashboardPanel, at: dashboards.d.panels.0, with: {topic: t, trend: c}, set: {trend: d, compare: [{field: e}]}}
+- section: DashboardPanel
+  at: dashboards.d.panels.0
+  file: &two_reports {reports: {r: {topic: t, hold: 5m, measures: {m: {sum: c}}}, s: {topic: t, hold: 5m, measures: {m: {sum: c}}}}}
+  with: {table: r}
+  set: {table: s, per: month, period: 30d}
+- {section: DashboardPanel, at: dashboards.d.panels.0, file: *two_reports, with: {bars: r.m}, set: {bars: s.m}}
 - section: ComparedField
   at: dashboards.d.panels.0.compare.0
   file: {dashboards: {d: {panels: [{topic: t, trend: c}]}}}

@@ -11,9 +11,11 @@ from headworks.model.dashboards import ComparedSpec, DashboardSpec, PanelSpec
 from headworks.model.specs import PlatformSpec
 from headworks.model.thresholds import fields_in, thresholds_in
 
+REPORTS = "reports: {energy: {topic: meters, hold: 5m, measures: {kwh: {increase: kwh}}}}\n"
+
 
 def platform(directory: Path, dashboards: str) -> PlatformSpec:
-    (directory / "platform.yaml").write_text(f"platform: test\ndashboards: {{{dashboards}}}\n")
+    (directory / "platform.yaml").write_text(f"platform: test\ndashboards: {{{dashboards}}}\n{REPORTS}")
     return load(directory, checks=Checks(home=str(directory))).spec
 
 
@@ -32,13 +34,21 @@ def test_a_comparison_inherits_the_devices_unless_it_selects_its_own(tmp_path: P
     assert tiles.words == ("off", "on")
 
 
+def test_a_report_panel_names_no_field_that_an_older_version_could_show(tmp_path: Path) -> None:
+    spec = platform(tmp_path, "hall: {panels: [{table: energy}, {bars: energy.kwh, per: month, period: 1d}]}")
+    assert spec.dashboards[0].panels == (
+        PanelSpec("meters", "reports.energy", title="energy", table="energy"),
+        PanelSpec("meters", "reports.energy", title="energy: kwh", bars="energy.kwh", per="month", period_s=86_400),
+    )
+
+
 @pytest.mark.parametrize(
     ("dashboards", "message"),
     [
         ("a: {panels: [{value: x}]}", "the panel has no topic"),
         ("a: {topic: 'mqtt://b', panels: [{value: x}]}", "invalid topic name"),
-        ("a: {topic: t, panels: [{value: x, trend: x}]}", "either `value` or `trend`"),
-        ("a: {topic: t, panels: [{key: x}]}", "either `value` or `trend`"),
+        ("a: {topic: t, panels: [{value: x, trend: x}]}", "needs one of `value`"),
+        ("a: {topic: t, panels: [{key: x}]}", "needs one of `value`"),
         ("a: {topic: t, panels: []}", "1 to 24 panels"),
         ("a: {topic: t, period: 1s, panels: [{value: x}]}", "between 1m and 366d"),
         ("a: {topic: t, panels: [{value: x, decimals: 101}]}", "between 0 and 10"),
@@ -46,6 +56,14 @@ def test_a_comparison_inherits_the_devices_unless_it_selects_its_own(tmp_path: P
         ("a: {topic: t, panels: [{value: x, compare: [{field: y}]}]}", "only to a panel with `trend`"),
         ("a: {topic: t, panels: [{trend: x, compare: [{title: y}]}]}", "a comparison needs"),
         ("a: {topic: t, panels: [{trend: x, compare: [{topic: 'a b'}]}]}", "invalid topic name"),
+        ("a: {panels: [{table: power}]}", "unknown report `power`"),
+        ("a: {panels: [{bars: energy}]}", "needs a report and a measure"),
+        ("a: {panels: [{bars: energy.kw}]}", "has no measure `kw`"),
+        ("a: {panels: [{table: energy, per: 7m}]}", "invalid period"),
+        ("a: {panels: [{table: energy, per: shift}]}", "has no shifts"),
+        ("a: {panels: [{table: energy, period: 0s}]}", "between 1m and 3660d"),
+        ("a: {panels: [{table: energy, key: x}]}", "only to a panel with `value` or `trend`"),
+        ("a: {topic: t, panels: [{value: x, per: day}]}", "only to a panel with `table` or `bars`"),
         ("a/b: {topic: t, panels: [{value: x}]}", "invalid dashboard name"),
     ],
 )

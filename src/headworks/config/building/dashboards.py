@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from headworks.config.building.declared import Declared, KeyPath
+from headworks.config.building.reports import check_periods
+from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.dashboards import ComparedField, Dashboard, DashboardPanel
 from headworks.model.dashboards import (
     COMPARED_MAX,
@@ -17,20 +19,30 @@ from headworks.model.dashboards import (
     PanelSpec,
 )
 from headworks.model.limits import NAME
+from headworks.model.reports import DAY_S, TOTAL, ReportSpec
 from headworks.model.stages import is_topic
 
 PERIOD_S_MIN, PERIOD_S_MAX = 60, 366 * 86_400
-KIND_KEYS = {"value": ("decimals", "words"), "trend": ("compare",)}  # each kind of panel, and the keys that only it has
+_FIELD_KEYS, _REPORT_KEYS = ("topic", "key", "labels", "unit"), ("per", "period")
+KIND_KEYS = {  # each kind of panel, and its keys besides `title`
+    "value": (*_FIELD_KEYS, "decimals", "words"),
+    "trend": (*_FIELD_KEYS, "compare"),
+    "table": _REPORT_KEYS,
+    "bars": _REPORT_KEYS,
+}
 
 
-def build_dashboards(declared: Declared, dashboards: Mapping[str, Dashboard]) -> tuple[DashboardSpec, ...]:
+def build_dashboards(
+    declared: Declared, dashboards: Mapping[str, Dashboard], reports: Sequence[ReportSpec]
+) -> tuple[DashboardSpec, ...]:
     """The dashboards in the order of the file."""
     if len(dashboards) > DASHBOARDS_MAX:
         declared.refuse(("dashboards",), f"too many dashboards (the limit is {DASHBOARDS_MAX})", key=True)
-    return tuple(_dashboard(declared, name, settings) for name, settings in dashboards.items())
+    by_name = {report.name: report for report in reports}
+    return tuple(_dashboard(declared, name, settings, by_name) for name, settings in dashboards.items())
 
 
-def _dashboard(declared: Declared, name: str, settings: Dashboard) -> DashboardSpec:
+def _dashboard(declared: Declared, name: str, settings: Dashboard, reports: Mapping[str, ReportSpec]) -> DashboardSpec:
     path = ("dashboards", name)
     if not NAME.fullmatch(name):
         hint = "use a name such as `pump-house`, and set `title` for the heading"
@@ -39,15 +51,52 @@ def _dashboard(declared: Declared, name: str, settings: Dashboard) -> DashboardS
         declared.refuse((*path, "period"), "`period` must be between 1m and 366d")
     if not 1 <= len(settings.panels) <= PANELS_MAX:
         declared.refuse((*path, "panels"), f"a dashboard needs 1 to {PANELS_MAX} panels", key=True)
-    panels = (
-        _panel(declared, (*path, "panels", index), panel, panel.topic or settings.topic)
-        for index, panel in enumerate(settings.panels)
-    )
+    panels = list[PanelSpec]()
+    for index, panel in enumerate(settings.panels):
+        panel_path = (*path, "panels", index)
+        _check_kind(declared, panel_path, panel)
+        if panel.table or panel.bars:
+            panels.append(_report_panel(declared, panel_path, panel, reports))
+        else:
+            panels.append(_field_panel(declared, panel_path, panel, panel.topic or settings.topic))
     return DashboardSpec(name, settings.title or name, settings.period, tuple(panels))
 
 
-def _panel(declared: Declared, path: KeyPath, panel: DashboardPanel, topic: str) -> PanelSpec:
-    _check_kind(declared, path, panel)
+def _report_panel(
+    declared: Declared, path: KeyPath, panel: DashboardPanel, reports: Mapping[str, ReportSpec]
+) -> PanelSpec:
+    name, measure = panel.table, ""
+    if not panel.table:
+        name, _, measure = panel.bars.partition(".")
+    if (report := reports.get(name)) is None:
+        hint = did_you_mean(name, reports, "reports") if reports else "declare it under `reports:`"
+        declared.refuse((*path, "table" if panel.table else "bars"), f"unknown report `{name}`", hint)
+        return PanelSpec("", "")
+    if not panel.table:
+        _check_measure(declared, (*path, "bars"), report, measure)
+    check_periods(declared, path, panel.per or TOTAL, DAY_S if panel.period is None else panel.period)
+    return PanelSpec(
+        report.topic,
+        f"reports.{name}",
+        title=panel.title or (f"{report.title}: {measure}" if measure else report.title),
+        table=panel.table,
+        bars=panel.bars,
+        per=panel.per,
+        period_s=panel.period,
+    )
+
+
+def _check_measure(declared: Declared, path: KeyPath, report: ReportSpec, measure: str) -> None:
+    """The columns of a report with `sql` are known only when it runs."""
+    names = [item.name for item in report.measures]
+    if not measure:
+        declared.refuse(path, "`bars` needs a report and a measure", f"write `{'.'.join([report.name, *names[:1]])}`")
+    elif measure not in names and not report.sql:
+        message = f"the report `{report.name}` has no measure `{measure}`"
+        declared.refuse(path, message, did_you_mean(measure, names, "measures"))
+
+
+def _field_panel(declared: Declared, path: KeyPath, panel: DashboardPanel, topic: str) -> PanelSpec:
     _check_topic(declared, path, topic)
     if not 0 <= (panel.decimals or 0) <= DECIMALS_MAX:
         declared.refuse((*path, "decimals"), f"`decimals` must be between 0 and {DECIMALS_MAX}")
@@ -88,12 +137,13 @@ def _compared(
 def _check_kind(declared: Declared, path: KeyPath, panel: DashboardPanel) -> None:
     kinds = [kind for kind in KIND_KEYS if getattr(panel, kind)]
     if len(kinds) != 1:
-        declared.refuse(path, "a panel needs either `value` or `trend`", "for example `trend: celsius`")
+        declared.refuse(
+            path, "a panel needs one of `value`, `trend`, `table` and `bars`", "for example `trend: celsius`"
+        )
         return
-    for kind, keys in KIND_KEYS.items():
-        for key in keys:
-            if key in panel.model_fields_set and key not in KIND_KEYS[kinds[0]]:
-                declared.refuse((*path, key), f"`{key}` applies only to a panel with `{kind}`", key=True)
+    for key in sorted(panel.model_fields_set.difference(KIND_KEYS[kinds[0]])):
+        if owners := [f"`{kind}`" for kind, keys in KIND_KEYS.items() if key in keys]:
+            declared.refuse((*path, key), f"`{key}` applies only to a panel with {' or '.join(owners)}", key=True)
 
 
 def _check_topic(declared: Declared, path: KeyPath, topic: str) -> None:

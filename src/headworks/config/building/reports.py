@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from headworks.config.building.alerts import destination_url
 from headworks.config.building.declared import Declared, KeyPath
@@ -78,7 +78,7 @@ def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSp
         declared.refuse((*path, "topic"), f"invalid topic name `{settings.topic}`")
     if len(settings.sql) > SQL_CHARS_MAX:
         declared.refuse((*path, "sql"), f"the statement is longer than {SQL_CHARS_MAX:,} characters")
-    _check_periods(declared, path, settings)
+    check_periods(declared, path, settings.per, settings.period, settings.by)
     _check_columns(declared, path, settings)
     if settings.hold is None and any(measure.hold is None for measure in settings.measures.values()):
         hint = "use a few intervals of a polled device, such as `hold: 5m`, or `forever` if it reports only changes"
@@ -101,16 +101,17 @@ def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSp
     )
 
 
-def _check_periods(declared: Declared, path: KeyPath, settings: ReportSettings) -> None:
+def check_periods(declared: Declared, path: KeyPath, per: str, period_s: float, by: Sequence[str] = ()) -> None:
+    """Validate `per` and `period` of a report, or of a panel that shows one."""
     try:
-        period_minutes(settings.per)
+        period_minutes(per)
     except ValueError as error:
         message, _, hint = str(error).rpartition(": ")
         declared.refuse((*path, "per"), message, hint)
-    if SHIFT in (settings.per, *settings.by) and declared.node.get("shifts") is None:
+    if SHIFT in (per, *by) and declared.node.get("shifts") is None:
         hint = 'add `shifts: {early: "06:00", late: "14:00", night: "22:00"}` at the top level'
-        declared.refuse((*path, "per" if settings.per == SHIFT else "by"), "the platform has no shifts", hint)
-    if not PERIOD_S_MIN <= settings.period <= PERIOD_S_MAX:
+        declared.refuse((*path, "per" if per == SHIFT else "by"), "the platform has no shifts", hint)
+    if not PERIOD_S_MIN <= period_s <= PERIOD_S_MAX:
         declared.refuse((*path, "period"), "`period` must be between 1m and 3660d")
 
 

@@ -127,6 +127,8 @@ def _struct_values(prefix: str, spec: Any, fields: Collection[str] | None = None
         if (struct, field) in (("Probe", "target"), ("MeasureSpec", "expression")):
             key = spec.kind
         elif (struct, field) == ("PanelSpec", "field"):
+            if spec.table or spec.bars:
+                continue
             key = "trend.field" if spec.trend else "value"
         value = getattr(spec, field)
         if key and default is None and isinstance(value, Struct):

@@ -25,13 +25,19 @@ class ComparedField(Section):
 
 
 class DashboardPanel(Section):
-    """Tiles or a chart for a numeric or boolean field. Set either `value` or `trend`."""
+    """Tiles or a chart for a numeric or boolean field, or a report. Set one of `value`, `trend`, `table` and `bars`."""
 
     value: Constant = Field(default="", description="Field whose latest value is shown, such as `tank.level`.")
     trend: Constant = Field(default="", description="Field that is charted, with the thresholds of its alert rules.")
+    table: Annotated[Constant, StoredIn(PanelSpec, "table")] = Field(
+        default="", description="Report that is shown as a table, newest period first."
+    )
+    bars: Annotated[Constant, StoredIn(PanelSpec, "bars")] = Field(
+        default="", description="Report and measure that are shown as bars, such as `energy.kwh`."
+    )
     topic: Constant = Field(default="", description="Topic to read. Default: the dashboard's `topic`.")
     key: Constant = Field(default="", description="Glob pattern for the record keys, such as `pump-*`. Default: all.")
-    title: Constant = Field(default="", description="Heading of the panel. Default: the field's name.")
+    title: Constant = Field(default="", description="Heading of the panel. Default: the field or report.")
     unit: Constant = Field(default="", description="Unit of measurement, such as `bar`.")
     labels: Annotated[LabelSelectors, StoredIn(PanelSpec, "labels")] = Field(
         default=[], description="Label selectors that the devices must match, such as `line=2`."
@@ -46,10 +52,16 @@ class DashboardPanel(Section):
     compare: Annotated[list[ComparedField], StoredIn(PanelSpec, "compare")] = Field(
         default=[], description="Up to 7 further fields in the chart of a `trend`."
     )
+    per: Annotated[Constant, StoredIn(PanelSpec, "per")] = Field(
+        default="", description="Period of each row of `table` or `bars`, such as `day`. Default: the report's."
+    )
+    period: Annotated[Duration | None, StoredIn(PanelSpec, "period_s")] = Field(
+        default=None, description="Time span of `table` or `bars`, from `1m` to `3660d`. Default: the report's."
+    )
 
 
 class Dashboard(Section):
-    """A page of values and trends in the web console."""
+    """A page of values, trends and reports in the web console."""
 
     title: Constant = Field(default="", description="Heading of the page. Default: the dashboard's name.")
     topic: Constant = Field(default="", description="Default topic of the panels.")
