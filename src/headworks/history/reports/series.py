@@ -213,7 +213,10 @@ class CounterSeries(Series):
     def _shares(self, step: Step[_Arrival], parts: Sequence[tuple[int, int]]) -> dict[int, float]:
         """Divide an increase by time. A whole number stays whole, and the shares add up to it exactly."""
         start_ms, end_ms, increase, _, _ = step
-        length_ms, shares = end_ms - start_ms, dict[int, float]()
+        length_ms = end_ms - start_ms
+        if parts[0][1] == length_ms:
+            return {self._grid.cell_of[parts[0][0]]: increase}
+        shares: dict[int, float] = {}
         elapsed_ms = max(0, self._grid.start_ms - start_ms)
         for slot, part_ms in parts:
             if increase.is_integer():

@@ -14,6 +14,7 @@ from headworks.core.episodes.history import EPISODE_EVENTS, episodes_of
 from headworks.core.episodes.log import EpisodeLog
 from headworks.core.episodes.recording import EpisodeRecording
 from headworks.errors import Error, Unavailable
+from headworks.foundation.disk_space import is_full
 from headworks.home import Layout
 from headworks.model.conditions import Condition
 from headworks.system.context import SystemContext
@@ -101,7 +102,9 @@ class Episodes:
             except (Error, OSError) as error:
                 log.unsaved |= unsaved
                 fix = "free up disk space; new episodes are kept in memory until then"
-                self._report("write", [Condition(CONDITION, f"cannot write the history of alerts: {error}", fix)])
+                fault = Condition(CONDITION, f"cannot write the history of alerts: {error}", fix)
+                is_reported = is_full(Path(self._context.home, Layout.RUNTIME))  # as a full disk
+                self._report("write", [] if is_reported else [fault])
                 return False
             self._report("write", [])
             return True
