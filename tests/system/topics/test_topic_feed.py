@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from random import Random
 
 import pytest
 
 from headworks.errors import Error
+from headworks.stage.kafka import fetch_buffer
 from headworks.stage.rules import topic_feed
-from headworks.stage.rules.topic_feed import TopicFeed
+from headworks.stage.rules.topic_feed import Screen, TopicFeed
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.broker_server import running
@@ -21,6 +25,8 @@ def topic(tmp_path, monkeypatch):
     """A feed, and a function that appends records to a partition."""
     monkeypatch.setattr(topic_feed, "PAUSE_S_MAX", 0.01)
     monkeypatch.setattr(topic_feed, "PATIENCE_S", 0.05)
+    monkeypatch.setattr(topic_feed, "READS_KEPT_MAX", 2)
+    monkeypatch.setattr(topic_feed, "FETCH_S_MAX", 0.05)
     with running(tmp_path) as broker, connect(broker.address, TIMEOUT_S) as client:
         client.create_topic("readings", 2, {})
         producer, feed = client.producer(), TopicFeed("readings", lambda: connect(broker.address, TIMEOUT_S))
@@ -77,3 +83,69 @@ def test_concurrent_readers_get_each_record_once(topic):
             append(50)
             append(100, 1)
         assert all(results)
+
+
+def test_each_record_is_either_skipped_or_returned_without_waiting_for_a_timeout(topic):
+    feed, append = topic
+    total = 1000
+
+    def read_all(reader):
+        random, seen, offset = Random(reader), [], 0
+
+        def skip(batch):
+            time.sleep(random.choice([0, 0, 0.002]))
+            if random.random() < 0.05:
+                raise ZeroDivisionError
+            if batch[-1].offset == total - 1 or random.random() < 0.1 * reader:
+                return False
+            seen.extend(record.offset for record in batch)
+            return True
+
+        while offset < total:
+            screen = Screen(skip, threading.Event()) if reader < 7 else None
+            fetched = feed.read(reader, {0: offset}, random.choice([0.003, TIMEOUT_S]), screen)
+            records, offset = fetched.get(0, ([], offset))
+            seen += [record.offset for record in records]
+            assert len(seen) == offset
+        feed.leave(reader)
+        return seen == list(range(total))
+
+    began_at = time.monotonic()
+    with ThreadPoolExecutor(8) as pool:
+        results = pool.map(read_all, range(8))
+        for _ in range(total // 5):
+            append(5)
+            time.sleep(0.002)
+        assert all(results)
+    assert time.monotonic() - began_at < TIMEOUT_S
+
+
+def test_a_stop_ends_the_wait_with_the_skipped_position(topic):
+    feed, append = topic
+    stops, skipped = [threading.Event() for _ in range(3)], []
+
+    def skip(batch):
+        skipped.extend(batch)
+        return True
+
+    with ThreadPoolExecutor(3) as pool:
+        reads = [pool.submit(feed.read, n, {0: 0}, 2 * TIMEOUT_S, Screen(skip, stops[n])) for n in range(3)]
+        append(10)
+        wait_for(lambda: len(skipped) == 30)
+        for reader in (1, 0, 2):
+            assert not reads[reader].done()
+            stops[reader].set()
+            assert reads[reader].result(TIMEOUT_S) == {0: ([], 10)}
+
+
+def test_a_reader_that_has_caught_up_never_waits_for_a_slower_one(topic, monkeypatch):
+    feed, append = topic
+    append(10)
+    wait_for(lambda: feed.read(1, {0: 0}, 0.1))
+    append(10)
+    assert not feed.read(0, {0: 20}, 0.0)
+    monkeypatch.setattr(topic_feed, "PATIENCE_S", 2 * TIMEOUT_S)
+    monkeypatch.setattr(fetch_buffer, "FULL_BYTES", 1)
+    for offset in (20, 30):
+        append(10)
+        wait_for(partial(feed.read, 0, {0: offset}, 0.1))

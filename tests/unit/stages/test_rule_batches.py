@@ -12,6 +12,7 @@ from headworks.model.record_counts import RecordCounts
 from headworks.records.truncation import truncate_marker
 from headworks.records.typed_records import TYPES_HEADER
 from headworks.stage.rules.alert_rule import AlertRule
+from headworks.stage.rules.decoded_batch import DecodedBatch
 from headworks.stage.rules.verdicts import Evaluator
 from headworks.streams.log.record_batch import Record
 
@@ -83,3 +84,86 @@ def test_ordinary_records_are_not_evaluated_one_by_one(settings, monkeypatch):
     records = [random_record(random, number, 0) for number in range(2000)]
     assert AlertRule(RuleSpec("rule", **settings), "readings").apply("readings", 0, records).records
     assert len(evaluated) <= 4  # once for each `line`
+
+
+PLAIN_RULES = [
+    {"when": "c > 90"},
+    {"when": "C >= 90", "until": "c < 40", "for_s": 0.2},
+    {"when": "(c < -5 or c = 50) and not quality <> 'good'", "key": "pump-1*"},
+    {"when": "c = 'fault' or c > 90.5"},
+    {"when": "c = true or missing > 1"},
+]
+RANGES = [(0, 30), (0, 30), (0, 30), (41, 49), (35, 45), (85, 95), (91, 99), (-9, -6), (49, 51), (0, 1)]
+CONSTANTS = [*ODD_VALUES, 90, 90.5, 50, 40, 1, 0, False, float("nan"), float("inf"), 2**53 + 1]
+
+
+def similar_records(random, first):
+    """A batch whose values are constant or in a narrow range, with at most one odd record."""
+    draw = random.choice([random.uniform, random.randint])
+    low, high = random.choice(RANGES)
+    count = random.choice([1, 3, 20])
+    values = [draw(low, high) for _ in range(count)] if random.random() < 0.8 else [random.choice(CONSTANTS)] * count
+    if random.random() < 0.1:
+        values[random.randrange(count)] = random.choice(CONSTANTS)
+    quality = random.choice(["good", "good", "bad"])
+    headers = random.choice([(), (), ((TYPES_HEADER, b'{"c": "float64"}'),), ((TYPES_HEADER, b'{"c": "text"}'),)])
+    start_ms = 1_700_000_000_000 + 10 * first - random.choice([0] * 9 + [500])
+    data = [json.dumps({"c": value, "quality": quality}).encode() for value in values]
+    records = [Record(b"pump-%d" % n, data[n], headers, start_ms + n, first + n) for n in range(count)]
+    if random.random() < 0.1:
+        records[-1] = random_record(random, first + count - 1, 0.5)
+    return records
+
+
+@pytest.mark.parametrize("settings", PLAIN_RULES, ids=str)
+def test_skipping_batches_changes_no_result(settings, monkeypatch):
+    monkeypatch.setattr("headworks.stage.rules.alert_rule.LISTED_S_MIN", 0.0)
+    random, spec = Random(0), RuleSpec("rule", **settings)
+    skipping, single = AlertRule(spec, "readings"), AlertRule(spec, "readings")
+    skips = transitions = 0
+    for first in range(0, 6000, 20):
+        records = similar_records(random, first)
+        expected = results_of(single, [[record] for record in records])
+        counts = skipping.skip(DecodedBatch(records)) if skipping.can_skip else None
+        if counts is None:
+            assert results_of(skipping, [records]) == expected
+        else:
+            assert (results_of(skipping, [])[0], counts) == expected
+        assert skipping._newest_ms == single._newest_ms
+        skips += counts is not None
+        transitions += len(expected[0])
+    assert skips > 10
+    assert transitions
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        *({"when": when} for when in ("c > top", "c % 2 > 0", "c > 1 + 2", "c > 1 = d > 2", "c > 1e3", "abs(c) > 5")),
+        *({"when": when} for when in ("time > 5", "KEY = 'a'", "c > 1 or d", "c between 1 and 2", "a.c > 1", "-c > 1")),
+        {"when": "c > 90", "until": "c < top"},
+        {"when": "c > 90", "by": "line"},
+        {"when": "c > 90", "labels": ("line=2",)},
+        {"when": "c > 90", "key": "unseen*"},
+        {"silent_s": 1},
+    ],
+    ids=str,
+)
+def test_only_plain_limits_can_skip(settings):
+    assert not AlertRule(RuleSpec("rule", **settings), "readings").can_skip
+
+
+def test_a_truncation_is_not_skipped():
+    rule = AlertRule(RuleSpec("rule", when="c > 90", key="pump"), "readings")
+    rule.apply("readings", 0, [Record(b"pump", b'{"c": 95}')])
+    assert rule.skip(DecodedBatch([truncate_marker(["id"], 0, 1)])) is None
+
+
+def test_healthy_batches_need_one_query(monkeypatch):
+    scanned, scan = [], Evaluator._scan
+    monkeypatch.setattr(Evaluator, "_scan", lambda self, group: scanned.append(group) or scan(self, group))
+    rule = AlertRule(RuleSpec("rule", when="c > 90 and quality = 'good'"), "readings")
+    for second in range(5):
+        values = [b'{"c": %d, "quality": "good"}' % (second + n) for n in range(9)]
+        assert rule.skip(DecodedBatch([Record(b"pump", value, (), second) for value in values]))
+    assert len(scanned) == 1

@@ -41,6 +41,11 @@ class AlarmReports:
         self._has_failed = False
         self._is_stored = True
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether the system process knows that the rule has no alarms, and nothing remains to be reported."""
+        return not (self._sent_keys or self._rule.alarm_keys or self._rule.unreported or self._retired or self.retiring)
+
     def confirm_retired(self) -> None:
         """The rule has caught up, and has committed its state without the keys in `retiring`."""
         self._retired.update(self.retiring)

@@ -38,7 +38,7 @@ from headworks.model.alert_rules import (
 )
 from headworks.model.alerts import Occurrence
 from headworks.model.predicate import parse
-from headworks.model.record_counts import Outcome
+from headworks.model.record_counts import Outcome, RecordCounts
 from headworks.records.event_order import is_late, order_ms
 from headworks.records.record_fields import RecordFields
 from headworks.records.truncation import is_marker
@@ -209,7 +209,8 @@ class AlertRule:
             batch = records if isinstance(records, DecodedBatch) else DecodedBatch(records)
             if not batch.has_markers:
                 verdicts = self._sql.evaluate_batch(batch, _cleared(self._select(batch), excluded))
-                numbers = self._apply_healthy(verdicts, batch.times_ms)
+                numbers = self._notable_records(verdicts, batch.times_ms)
+                self._advance_healthy(verdicts, batch.times_ms, numbers)
                 if ignored := verdicts.indexes(IGNORED):
                     outcomes["filtered"] = ignored
         for number in numbers:
@@ -233,10 +234,27 @@ class AlertRule:
                 outcomes.setdefault(result, []).append(number)
         if verdicts and self._measurements.has_limit_fields:
             self._note_undecided(verdicts, records)
-        if len(self._newest_ms) > 2 * TIMED_KEYS_MAX:
-            self._newest_ms = self._most_recent_times()
+        self._limit_times()
         self._save_timers(is_urgent=bool(transitions) or self.timers.has_matched != had_matched)
         return Result(transitions, failed, outcomes)
+
+    @property
+    def can_skip(self) -> bool:
+        """Whether the rule supports `skip`. Its cost for a record is then small and bounded."""
+        is_plain = self._sql.plain_limits is not None and self._sql.takes_batches and self._labelled is None
+        return is_plain and (self.timers.has_matched or not self._spec.key)
+
+    def skip(self, batch: DecodedBatch) -> RecordCounts | None:
+        """`apply` for a batch that changes no stored state. Returns None and applies nothing if it might."""
+        if batch.has_markers:
+            return None
+        verdicts = self._sql.evaluate_batch(batch, self._select(batch))
+        if self._notable_records(verdicts, batch.times_ms):
+            return None
+        self._advance_healthy(verdicts, batch.times_ms, ())
+        self._limit_times()
+        filtered = verdicts.codes.count(IGNORED)
+        return RecordCounts(received=len(batch), delivered=len(batch) - filtered, filtered=filtered)
 
     def _excluded_by_labels(self, records: Sequence[Record]) -> set[int]:
         if (labelled := self._labelled) is None:
@@ -280,22 +298,28 @@ class AlertRule:
             self._matches_key(batch[0])
         return bytes(mask)
 
-    def _apply_healthy(self, verdicts: BatchVerdicts, times_ms: Sequence[int]) -> list[int]:
-        """Advance the time of the keys that are and stay healthy. Returns the indexes of the remaining records."""
+    def _notable_records(self, verdicts: BatchVerdicts, times_ms: Sequence[int]) -> list[int]:
+        """The indexes of the selected records, except those of keys that are and stay healthy."""
         if not self._spec.when or (self._spec.by and UNEVALUATED in verdicts.codes):
             return verdicts.indexes(UNEVALUATED, *VERDICTS)
         keys, short_keys, disordered = verdicts.subjects
         notable = {keys[number] for number in verdicts.indexes(UNEVALUATED, *VIOLATING)} | disordered
         notable.update(self.store.entries, [_KEY + key for key in chain(self._late_keys, self._clocks_set_back)])
         notable -= {_TOPIC, _TIMES}
-        is_timed = verdicts.mask(*DECISIVE)
-        newest_ms = map(self._newest_ms.get, compress(short_keys, is_timed), repeat(0))
-        notable.update(compress(compress(keys, is_timed), map(gt, newest_ms, compress(times_ms, is_timed))))
-        numbers = list(compress(range(len(keys)), map(notable.__contains__, keys))) if notable else []
-        for number in numbers:
-            is_timed[number] = False
-        self._newest_ms.update(zip(compress(short_keys, is_timed), compress(times_ms, is_timed), strict=True))
+        if 1 in (is_timed := verdicts.mask(*DECISIVE)):
+            newest_ms = map(self._newest_ms.get, compress(short_keys, is_timed), repeat(0))
+            notable.update(compress(compress(keys, is_timed), map(gt, newest_ms, compress(times_ms, is_timed))))
+        numbers = compress(range(len(keys)), map(notable.__contains__, keys)) if notable else ()
         return [number for number in numbers if verdicts.codes[number] != IGNORED]
+
+    def _advance_healthy(self, verdicts: BatchVerdicts, times_ms: Sequence[int], notable: Iterable[int]) -> None:
+        """Note the timestamps of the records that have a verdict and are not `notable`."""
+        is_timed = verdicts.mask(*DECISIVE)
+        for number in notable:
+            is_timed[number] = False
+        if 1 in is_timed:
+            short_keys = compress(verdicts.subjects.short_keys, is_timed)
+            self._newest_ms.update(zip(short_keys, compress(times_ms, is_timed), strict=True))
 
     def _matches_key(self, record: Record) -> bool:
         key, pattern, timers = (record.key or b"").decode(errors="replace"), self._spec.key, self.timers
@@ -401,6 +425,10 @@ class AlertRule:
         subject.late, subject.since_ms = None, _UNTIMED
         self._put(key, subject)
         return transitions
+
+    def _limit_times(self) -> None:
+        if len(self._newest_ms) > 2 * TIMED_KEYS_MAX:
+            self._newest_ms = self._most_recent_times()
 
     def _most_recent_times(self) -> dict[bytes, int]:
         if len(self._newest_ms) <= TIMED_KEYS_MAX:

@@ -10,8 +10,10 @@ from typing import NamedTuple, TypeVar, cast
 
 from headworks.errors import Refused
 from headworks.records.event_order import order_ms
-from headworks.records.record_groups import RecordGroup, grouped
+from headworks.records.record_groups import grouped
 from headworks.records.truncation import marker_indexes
+from headworks.stage.rules.plain_limits import GroupExtents
+from headworks.streams.client.dead_letters import has_redriven
 from headworks.streams.log.record_batch import Record
 
 SUBJECT_PREFIX = b":"
@@ -52,9 +54,9 @@ class DecodedBatch(list[Record]):
             return cast(_T, self._results[name])
 
     @property
-    def groups(self) -> list[RecordGroup]:
-        """The decoded values."""
-        return self.once("groups", lambda: grouped(self))
+    def groups(self) -> list[GroupExtents]:
+        """The decoded values, with their extents."""
+        return self.once("groups", lambda: list(map(GroupExtents, grouped(self))))
 
     @property
     def times_ms(self) -> list[int]:
@@ -65,6 +67,11 @@ class DecodedBatch(list[Record]):
     def has_markers(self) -> bool:
         """Whether a record withdraws all earlier ones."""
         return self.once("markers", lambda: bool(marker_indexes(self)))
+
+    @property
+    def has_redriven(self) -> bool:
+        """Whether a record is a redriven dead letter, which may be meant for another reader."""
+        return self.once("redriven", lambda: has_redriven(self))
 
     @property
     def subjects(self) -> Subjects:

@@ -10,7 +10,7 @@ from functools import partial
 from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.route import Route
 from headworks.stage.rules.decoded_batch import DecodedBatch
-from headworks.stage.rules.topic_feed import Fetched, TopicFeed, feed_of
+from headworks.stage.rules.topic_feed import Fetched, Screen, TopicFeed, feed_of
 from headworks.streams.client.dead_letters import has_redriven
 from headworks.streams.log.record_batch import Record
 
@@ -18,9 +18,10 @@ OBSERVATIONS_MAX = 1000
 
 
 class RuleSource(TopicSource):
-    """`feed` is set by `open`."""
+    """`feed` is set by `open`. A read omits the records that `screen` skips."""
 
     feed: TopicFeed | None = None
+    screen: Screen | None = None
 
     def __init__(self, route: Route) -> None:
         address = route.source
@@ -41,12 +42,10 @@ class RuleSource(TopicSource):
 
     def _fetch(self, offsets: Mapping[int, int], wait_s: float) -> Fetched:
         assert self.feed is not None
-        return self.feed.read(self, offsets, wait_s)
+        return self.feed.read(self, offsets, wait_s, self.screen)
 
     def _has_redriven(self, records: list[Record]) -> bool:
-        if isinstance(records, DecodedBatch):
-            return records.once("redriven", lambda: has_redriven(records))
-        return has_redriven(records)
+        return records.has_redriven if isinstance(records, DecodedBatch) else has_redriven(records)
 
     def _waiting_since(self, offsets: Mapping[int, int], ends: Mapping[int, int]) -> float:
         """When the oldest unread record was first seen. Unlike its timestamp, this does not depend on a device."""

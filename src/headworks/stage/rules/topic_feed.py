@@ -3,6 +3,9 @@
 A *cursor* is a connection with its last few responses. A rule reads from a cursor that has its position, and opens
 another if none does. Rules at the end of the topic therefore share one, and a slow or replayed rule delays no other.
 
+One waiting thread fetches for the whole cursor, and runs the `Screen` of each waiting rule on the response. It wakes
+only the rules that need the records. The others sleep until their wait ends, and then receive just the new position.
+
 Read next: `rule_source.py`.
 """
 
@@ -11,8 +14,9 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Hashable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from contextvars import copy_context
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
@@ -23,10 +27,39 @@ from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
 
 RECORDS_MAX = 10_000  # of one read, over all partitions
-READS_KEPT = 2
-PAUSE_S_PER_RULE, PAUSE_S_MAX = 0.02, 0.75  # between fetches, because every rule commits each of them
-PATIENCE_S = 20.0  # how long a cursor with a backlog waits for rules that are further behind
+READS_KEPT_MIN, READS_KEPT_MAX = 2, 32  # more than the minimum are kept only up to `RECORDS_MAX`
+PAUSE_S_PER_WOKEN, PAUSE_S_PER_SCREEN, PAUSE_S_MAX = 0.02, 0.001, 0.75  # between fetches; a woken rule commits
+FETCH_S_MAX = 0.5  # of one fetch, which bounds the delay of a stop
+PATIENCE_S = 20.0  # how long a cursor that starts with a backlog waits for rules that are further behind
 Fetched = dict[int, tuple[list[Record], int]]  # by partition: the records, and the offset after them
+
+
+class Screen(NamedTuple):
+    """`skip` consumes a batch and returns true, or has no effect. Any thread may call it, but only during `read`."""
+
+    skip: Callable[[DecodedBatch], bool]
+    stopping: threading.Event  # ends the wait
+
+
+class _Waiter:
+    """One call of `read`. `offsets` follow the records that its screen has skipped."""
+
+    def __init__(self, offsets: Mapping[int, int], screen: Screen | None, lock: threading.RLock) -> None:
+        self.offsets = dict(offsets)
+        self.screen = screen  # None once it has declined a batch
+        self.is_screening = False
+        self.is_blocked = False  # its own thread has woken while another one runs its screen
+        self.changed = threading.Condition(lock)
+        self.context = copy_context()  # selects the log and the credentials of its stage
+
+    def await_screen(self) -> None:
+        self.is_blocked = True
+        self.changed.wait_for(lambda: not self.is_screening)
+        self.is_blocked = False
+
+    @property
+    def is_stopping(self) -> bool:
+        return self.screen is not None and self.screen.stopping.is_set()
 
 
 class _Block(NamedTuple):
@@ -40,9 +73,11 @@ class _Cursor:
         self.client = client
         self.buffer = FetchBuffer(client, topic, RECORDS_MAX // len(offsets))
         self.ends = dict(offsets)
-        self.reads = deque[dict[int, _Block]](maxlen=READS_KEPT)
+        self.reads = deque[dict[int, _Block]](maxlen=READS_KEPT_MAX)
+        self.waiters = list[_Waiter]()
         self.is_fetching = False
-        self.fetched_at = 0.0
+        self.paused_until = 0.0
+        self.has_caught_up = False
         self.backlog_since: float | None = None
 
     def block_at(self, partition: int, offset: int) -> _Block | None:
@@ -64,13 +99,19 @@ class _Cursor:
 
     def add(self, offsets: Mapping[int, int], fetched: Fetched) -> None:
         if fetched:
-            self.fetched_at = time.monotonic()
             self.reads.append({n: _Block(offsets[n], end, DecodedBatch(items)) for n, (items, end) in fetched.items()})
             self.ends |= {partition: end for partition, (_, end) in fetched.items()}
-        if not self.buffer.may_have_backlog:
+            while len(self.reads) > READS_KEPT_MIN and self.record_count > RECORDS_MAX:
+                self.reads.popleft()
+        self.has_caught_up |= not self.buffer.may_have_backlog
+        if self.has_caught_up:
             self.backlog_since = None
         elif self.backlog_since is None:
             self.backlog_since = time.monotonic()
+
+    @property
+    def record_count(self) -> int:
+        return sum(len(block.records) for read in self.reads for block in read.values())
 
     @property
     def progress(self) -> int:
@@ -82,45 +123,118 @@ class TopicFeed:
 
     def __init__(self, topic: str, connect: Callable[[], KafkaClient]) -> None:
         self._topic, self._connect = topic, connect
-        self._changed = threading.Condition()
+        self._lock = threading.RLock()
         self._cursors = list[_Cursor]()
         self._cursor_of = dict[Hashable, _Cursor]()
         self._parts = dict[tuple[int, int], DecodedBatch]()
         self._records_in_parts = 0
 
-    def read(self, reader: Hashable, offsets: Mapping[int, int], wait_s: float) -> Fetched:
-        """See `FetchBuffer.read`. It may also wait for the pause between two fetches."""
-        deadline = time.monotonic() + wait_s + PAUSE_S_MAX
-        with self._changed:
-            while True:
-                cursor = self._choose_cursor(reader, offsets)
-                now = time.monotonic()
-                if (fetched := cursor.cached(offsets)) or now >= deadline:
-                    return fetched
-                if (fetch_at := deadline if cursor.is_fetching else self._next_fetch_at(cursor)) <= now:
-                    break
-                self._changed.wait(min(fetch_at, deadline) - now)
-            cursor.is_fetching = True
-        return self._fetch(cursor, offsets, wait_s)
+    def read(
+        self, reader: Hashable, offsets: Mapping[int, int], wait_s: float, screen: Screen | None = None
+    ) -> Fetched:
+        """See `FetchBuffer.read`. Without a screen, it may also wait for the pause between two fetches.
 
-    def _fetch(self, cursor: _Cursor, offsets: Mapping[int, int], wait_s: float) -> Fetched:
+        The result omits the records that `screen` has skipped, which do not end the wait. A screen needs one partition.
+        """
+        assert screen is None or len(offsets) == 1
+        deadline = time.monotonic() + wait_s + (0.0 if screen else PAUSE_S_MAX)
+        waiter = _Waiter(offsets, screen, self._lock)
+        with self._lock:
+            fetched = None
+            while fetched is None:
+                cursor = self._choose_cursor(reader, waiter.offsets)
+                with self._waiting(cursor, waiter):
+                    fetched = self._read_cursor(cursor, waiter, wait_s, deadline)
+        skipped: Fetched = {number: ([], at) for number, at in waiter.offsets.items() if at != offsets[number]}
+        return skipped | fetched
+
+    @contextmanager
+    def _waiting(self, cursor: _Cursor, waiter: _Waiter) -> Iterator[None]:
+        """Whoever leaves a cursor wakes a successor, because the remaining waiters may rely on its fetches."""
+        cursor.waiters.append(waiter)
         try:
-            fetched = cursor.buffer.read(offsets, wait_s)
-        except BaseException:
-            with self._changed:
-                self._remove(cursor)
-            raise
-        with self._changed:
-            cursor.is_fetching = False
-            cursor.add(offsets, fetched)
-            self._changed.notify(len(self._cursor_of) if fetched else 1)
-            return cursor.cached(offsets)
+            yield
+        finally:
+            cursor.waiters.remove(waiter)
+            if cursor.waiters and not cursor.is_fetching:
+                cursor.waiters[0].changed.notify()
 
-    def _choose_cursor(self, reader: Hashable, offsets: Mapping[int, int]) -> _Cursor:
+    @contextmanager
+    def _unlocked(self) -> Iterator[None]:
+        self._lock.release()
+        try:
+            yield
+        finally:
+            self._lock.acquire()
+
+    def _read_cursor(self, cursor: _Cursor, waiter: _Waiter, wait_s: float, deadline: float) -> Fetched | None:
+        """Returns None if the waiter must continue on another cursor."""
+        while True:
+            waiter.await_screen()
+            self._screen(cursor, waiter)
+            now = time.monotonic()
+            if (fetched := cursor.cached(waiter.offsets)) or now >= deadline or waiter.is_stopping:
+                return fetched
+            if self._best_cursor(waiter.offsets) is not cursor:
+                return None
+            if (fetch_at := deadline if cursor.is_fetching else self._next_fetch_at(cursor)) > now:
+                waiter.changed.wait(min(fetch_at, deadline) - now)
+                continue
+            is_screened = waiter.screen is not None
+            self._fetch(cursor, waiter, min(wait_s, FETCH_S_MAX, deadline - now))
+            if not is_screened:
+                return cursor.cached(waiter.offsets)
+
+    def _fetch(self, cursor: _Cursor, fetcher: _Waiter, wait_s: float) -> None:
+        cursor.is_fetching = True
+        offsets = dict(fetcher.offsets)
+        try:
+            with self._unlocked():
+                fetched = cursor.buffer.read(offsets, wait_s)
+        except BaseException:
+            self._remove(cursor)
+            raise
+        cursor.add(offsets, fetched)
+        fetched_at = time.monotonic()
+        for waiter in list(cursor.waiters) if fetched else ():
+            if waiter in cursor.waiters and not waiter.is_screening:  # screening releases the lock
+                self._screen(cursor, waiter)
+        cursor.is_fetching = False
+        for waiter in cursor.waiters:
+            if waiter.is_stopping or (fetched and waiter.screen is None):
+                waiter.changed.notify()
+        if fetched:
+            cursor.paused_until = fetched_at + self._pause_s(cursor)
+
+    def _pause_s(self, cursor: _Cursor) -> float:
+        asleep = sum(waiter.screen is not None for waiter in cursor.waiters)
+        awake = list(self._cursor_of.values()).count(cursor) - asleep
+        return min(PAUSE_S_PER_WOKEN * max(0, awake - 1) + PAUSE_S_PER_SCREEN * asleep, PAUSE_S_MAX)
+
+    def _screen(self, cursor: _Cursor, waiter: _Waiter) -> None:
+        """Advance a waiter past the cached records that it skips."""
+        while waiter.screen is not None and (cached := cursor.cached(waiter.offsets)):
+            ((partition, (records, end)),) = cached.items()
+            batch = records if isinstance(records, DecodedBatch) else DecodedBatch(records)
+            is_skipped = False
+            waiter.is_screening = True
+            with self._unlocked(), suppress(Exception):  # the rule meets the error again, in its own thread
+                is_skipped = not batch or waiter.context.run(waiter.screen.skip, batch)
+            waiter.is_screening = False
+            if is_skipped:
+                waiter.offsets[partition] = end
+            else:
+                waiter.screen = None
+            if waiter.is_blocked:
+                waiter.changed.notify()
+
+    def _best_cursor(self, offsets: Mapping[int, int]) -> _Cursor | None:
         """The most advanced one, so that cursors merge when they meet."""
         candidates = [cursor for cursor in self._cursors if cursor.covers(offsets)]
-        cursor = max(candidates, key=lambda candidate: candidate.progress, default=None)
-        if cursor is None:
+        return max(candidates, key=lambda candidate: candidate.progress, default=None)
+
+    def _choose_cursor(self, reader: Hashable, offsets: Mapping[int, int]) -> _Cursor:
+        if (cursor := self._best_cursor(offsets)) is None:
             cursor = _Cursor(self._connect(), self._topic, offsets)
             self._cursors.append(cursor)
         if self._cursor_of.get(reader) is not cursor:
@@ -131,20 +245,21 @@ class TopicFeed:
     def _next_fetch_at(self, cursor: _Cursor) -> float:
         """Rules that start one after the other would each decode the whole backlog, unless the first ones wait."""
         if cursor.backlog_since is None:
-            return cursor.fetched_at + min(PAUSE_S_PER_RULE * (len(self._cursor_of) - 1), PAUSE_S_MAX)
+            return cursor.paused_until
         is_ahead = any(other.progress < cursor.progress for other in self._cursors)
         return cursor.backlog_since + PATIENCE_S if is_ahead else 0.0
 
     def leave(self, reader: Hashable) -> None:
         """Close the reader's cursor, unless others use it."""
-        with self._changed:
+        with self._lock:
             cursor = self._cursor_of.pop(reader, None)
             if cursor is not None and cursor in self._cursors and cursor not in self._cursor_of.values():
                 self._remove(cursor)
 
     def _remove(self, cursor: _Cursor) -> None:
         self._cursors.remove(cursor)
-        self._changed.notify_all()
+        for waiter in cursor.waiters:
+            waiter.changed.notify()
         with suppress(Error):
             cursor.client.close()
 
@@ -152,14 +267,13 @@ class TopicFeed:
         """The same object for all rules that have cut the same part from the fetched records, as a merge does."""
         if isinstance(records, DecodedBatch):
             return records
-        with self._changed:
+        with self._lock:
             identity = id(records[0]), len(records)
             if self._parts.get(identity) != records:
                 self._records_in_parts += 0 if identity in self._parts else len(records)
                 self._parts[identity] = DecodedBatch(records)
             part = self._parts[identity]
-            reads = (read for cursor in self._cursors for read in cursor.reads)
-            fetched = sum(len(block.records) for read in reads for block in read.values())
+            fetched = sum(cursor.record_count for cursor in self._cursors)
             while self._records_in_parts > fetched:
                 self._records_in_parts -= len(self._parts.pop(next(iter(self._parts))))
             return part

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from contextlib import suppress
 from itertools import compress, product
 from typing import Any, NamedTuple
@@ -20,10 +20,12 @@ from headworks.records.sql.rows import Batch
 from headworks.records.sql.text import normalized
 from headworks.records.typed_records import decode_fields, field_text
 from headworks.stage.rules.decoded_batch import SUBJECT_PREFIX, DecodedBatch, Subjects, subject_of
+from headworks.stage.rules.plain_limits import GroupExtents, PlainLimits
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Record
 
 KNOWN_SUBJECTS_MAX, KNOWN_CHARS_MAX = 20_000, 200
+KNOWN_KINDS_MAX = 500
 
 
 class Verdict(NamedTuple):
@@ -73,6 +75,8 @@ class Evaluator(Sql):
         reads_table = re.search(r"\brecords\b(?!\.)", expressions, re.IGNORECASE)
         is_volatile = re.search(r"\brandom|\bnow\b|\bcurrent_(time|date)|\(\s*\)", spec.by, re.IGNORECASE)
         self.takes_batches = not (reads_table or is_volatile or spec.where)
+        self.plain_limits = None if spec.by else PlainLimits.of(spec)
+        self._known_digits = dict[Hashable, str]()  # by the kind of a group
 
     def evaluate(self, record: Record) -> tuple[bytes, Verdict]:
         """The subject and the verdict of a record. Raises Refused if the query fails."""
@@ -91,15 +95,33 @@ class Evaluator(Sql):
         """Tombstones stay `UNEVALUATED`, and so does a whole group if the query fails on one of its records."""
         codes = bytearray(is_selected)
         keys = list(batch.subjects.keys) if self._spec.by else []
-        for whole in batch.groups if self._spec.when or self._spec.by else ():
+        for extents in batch.groups if self._spec.when or self._spec.by else ():
+            whole = extents.group
             group = whole.restricted(is_selected) if IGNORED in is_selected else whole
             if group.records:
                 with suppress(Refused):
-                    rows, digits = self._query_for(group.records).scan(group, _DIGIT)
                     if self._spec.by:
+                        rows, digits = self._scan(group)
                         _assign(keys, group.indexes, self._subjects(group, rows))
+                    else:
+                        digits = self._digits(group, extents)
                     _assign(codes, group.indexes, digits.encode())
         return BatchVerdicts(codes, Subjects.of(keys, batch.times_ms) if self._spec.by else batch.subjects)
+
+    def _scan(self, group: RecordGroup) -> tuple[Batch, str]:
+        return self._query_for(group.records).scan(group, _DIGIT)
+
+    def _digits(self, group: RecordGroup, extents: GroupExtents) -> str:
+        """`group` is the selected part of the group that `extents` describes."""
+        kind = self.plain_limits.kind_of(extents) if self.plain_limits else None
+        if digit := self._known_digits.get(kind):
+            return digit * len(group.records)
+        _, digits = self._scan(group)
+        if kind is not None:
+            if len(self._known_digits) >= KNOWN_KINDS_MAX:
+                self._known_digits.clear()
+            self._known_digits[kind] = digits[0]
+        return digits
 
     def _subjects(self, group: RecordGroup, rows: Batch) -> list[bytes]:
         """`by` is evaluated once for each combination of its inputs."""
