@@ -16,7 +16,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
@@ -34,20 +34,24 @@ DEVICES, WARM_UP_S, PATIENCE_S = 300, 8, 60
 
 
 @contextmanager
-def platform(rules: int) -> Iterator[Path]:
-    directory = own_folder("home", prefix="hw-bench-")
+def platform(directory: Path, rules: int, **settings: object) -> Iterator[Path]:
+    """The home of a platform whose rules `hot0`, `hot1`, … have the limits 90, 91, …"""
     env = {"PATH": os.environ["PATH"], "HOME": str(directory), "HEADWORKS_HOME": str(directory / "home")}
     declared = {f"hot{n}": {"topic": "readings", "when": f"celsius > {90 + n}"} for n in range(rules)}
     config = {"version": 1, "platform": "rules", "topics": {"readings": {}}, "alerts": {"rules": declared}}
     (site := directory / "site").mkdir()
-    (site / "platform.yaml").write_text(json.dumps(config))
+    (site / "platform.yaml").write_text(json.dumps(config | settings))
     hw = Path(sys.executable).with_name("hw")
     try:
         subprocess.run([hw, "up", ".", "--wait"], env=env, cwd=site, capture_output=True, check=True)
         yield directory / "home"
     finally:
         subprocess.run([hw, "down"], env=env, cwd=site, capture_output=True, check=True)
-        shutil.rmtree(directory)
+
+
+def processes_of(home: Path) -> list[psutil.Process]:
+    boot = psutil.Process(int((home / "runtime/boot/pid").read_text().split()[0]))
+    return [boot, *boot.children(recursive=True)]
 
 
 def send_healthy(producer: RecordProducer, seconds: int) -> None:
@@ -71,11 +75,14 @@ def seconds_to_alarms(client: KafkaClient, rules: int) -> float:
 
 def measure(rules: int, seconds: int) -> tuple[float, float]:
     """The percentage of a core, and the seconds until all alarms are in their topics."""
-    with platform(rules) as home, connect(bootstrap_of(str(home), "embedded"), PATIENCE_S) as client:
+    directory = own_folder("home", prefix="hw-bench-")
+    with ExitStack() as stack:
+        stack.callback(shutil.rmtree, directory)
+        home = stack.enter_context(platform(directory, rules))
+        client = stack.enter_context(connect(bootstrap_of(str(home), "embedded"), PATIENCE_S))
         producer = client.producer()
         send_healthy(producer, WARM_UP_S)
-        boot = psutil.Process(int((home / "runtime/boot/pid").read_text().split()[0]))
-        pids = [process.pid for process in (boot, *boot.children(recursive=True))]
+        pids = [process.pid for process in processes_of(home)]
         cpu_s, began_at = machine.cost(pids).cpu_s, time.monotonic()
         send_healthy(producer, seconds)
         percent = (machine.cost(pids).cpu_s - cpu_s) / (time.monotonic() - began_at) * 100
