@@ -22,8 +22,10 @@ from headworks.model.stages import StageSpec, StateSpec
 from headworks.records.truncation import truncate_marker
 from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.rules import rule_delivery
+from headworks.stage.rules.decoded_batch import DecodedBatch
 from headworks.stage.transforms import lookups
 from headworks.streams.client.connect import connect
+from headworks.streams.client.dead_letters import REDRIVEN
 from headworks.streams.client.topics import empty
 from headworks.streams.log.record_batch import Record
 from support.stages import catch_up, produce, stages_by_hand, values
@@ -184,6 +186,22 @@ def test_a_rule_idles_only_without_state_and_its_wait_is_no_part_of_a_violation(
     step_until(stage, lambda: stage.counts.received)
     assert not stage._can_idle()
     assert stage._rule.timers.now - msgspec.msgpack.decode(stage._store.entries[b":a"])[1] < 4
+
+
+def test_a_rule_skips_only_records_that_it_would_receive_unchanged(line):
+    stage, healthy = line.run(sql="", rule=RuleSpec("hot", when="n > 5")), Record(b"a", b'{"n": 1}')
+    assert stage._skip(None, DecodedBatch([healthy]))
+    assert not stage._skip(None, DecodedBatch([healthy._replace(headers=((REDRIVEN, b"1"),))]))
+    assert not stage._skip(lambda record: record._replace(value=b'{"n": 9}'), DecodedBatch([healthy]))
+
+
+def test_a_rule_reads_all_partitions(line):
+    line.client.add_partitions(line.source, 2)
+    line.run(sql="", rule=(rule := RuleSpec("hot", when="n > 5")))
+    for key in "abcdef":
+        line.send(1, 9, key=key)
+    line.run(sql="", rule=rule)
+    assert sorted(line.output("subject")) == list("abcdef")
 
 
 @pytest.mark.usefixtures("brief_waits")

@@ -13,6 +13,7 @@ from headworks.records.truncation import truncate_marker
 from headworks.records.typed_records import TYPES_HEADER
 from headworks.stage.rules.alert_rule import AlertRule
 from headworks.stage.rules.decoded_batch import DecodedBatch
+from headworks.stage.rules.plain_limits import Extent
 from headworks.stage.rules.verdicts import Evaluator
 from headworks.streams.log.record_batch import Record
 
@@ -151,6 +152,10 @@ def test_skipping_batches_changes_no_result(settings, monkeypatch):
 )
 def test_only_plain_limits_can_skip(settings):
     assert not AlertRule(RuleSpec("rule", **settings), "readings").can_skip
+
+
+def test_values_with_a_nan_have_no_range():
+    assert Extent.of([1.0, float("nan"), 2.0]).range is None
 
 
 def test_a_truncation_is_not_skipped():
