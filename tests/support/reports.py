@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from datetime import datetime
+from functools import cache
 from itertools import pairwise
 from zoneinfo import ZoneInfo
 
@@ -64,26 +65,30 @@ def overlap(start, end, period):
     return max(0, min(end, period.stop) - max(start, period.start))
 
 
+@cache
 def held_spans(readings, hold_ms, gaps):
+    spans = []
     for (start, value), (following, _) in pairwise([*readings, (math.inf, None)]):
         edges = [edge for gap in gaps for edge in (gap.start, gap.stop) if edge > start]
         if not math.isnan(value):
-            yield start, min(following, start + hold_ms, *edges), value
+            spans.append((start, min(following, start + hold_ms, *edges), value))
+    return spans
 
 
 def reference_cell(spec, readings, period, gaps):
     """The value, the covered milliseconds, and the guesses about a counter."""
     good = [reading for reading in readings if not math.isnan(reading[1])]
-    spans = list(held_spans(readings, spec.hold_ms, gaps))
+    spans = held_spans(readings, spec.hold_ms, tuple(gaps))
     if spec.kind == "increase" and spec.hold_s:
         spans = [(start, end, 0) for (start, _), (end, _) in pairwise(good) if end - start <= spec.hold_ms]
+    spans = [span for span in spans if span[0] < period.stop and span[1] > period.start]
     held = [(overlap(start, end, period), value) for start, end, value in spans if overlap(start, end, period)]
     held_ms = sum(length for length, _ in held)
     clipped = [(max(start, period.start), min(end, period.stop)) for start, end, _ in spans]
     covered_ms = held_ms - sum(overlap(start, end, gap) for start, end in clipped for gap in gaps)
     inside = [value for time, value in good if time in period]
     if spec.kind == "increase":
-        shares, guesses = counter_shares(spec, sorted(set(good)), period)
+        shares, guesses = counter_shares(spec, tuple(sorted(set(good))), period)
         return sum(shares) if shares or held else None, covered_ms, guesses
     if not (held or inside):
         return None, covered_ms, set()
@@ -121,6 +126,7 @@ def counter_shares(spec, readings, period):
     return shares, guesses
 
 
+@cache
 def counter_steps(readings, resets, rollover, max_rate):
     def is_possible(rise, ms):
         return rise >= 0 and (max_rate is None or rise <= max(ms, 1000) / 1000 * max_rate)
@@ -168,5 +174,6 @@ def readings_by_key(rows, spec):
         elif row.get("quality") == "bad":
             by_key[row["key"]].append((row["time"], math.nan))
     return {
-        key: sorted(items, key=lambda item: (item[0], math.isnan(item[1]), item[1])) for key, items in by_key.items()
+        key: tuple(sorted(items, key=lambda item: (item[0], math.isnan(item[1]), item[1])))
+        for key, items in by_key.items()
     }

@@ -133,18 +133,24 @@ class Readings:
 
     def of(self, sources: Iterable[Source], keys: KeyFilter) -> Iterator[pa.Table]:
         """The rows in parts. Those with the same key and time are in one part."""
-        runs, unsorted = list[Iterator[pa.Table]](), list[Iterator[pa.Table]]()
+        runs = list[Iterator[pa.Table]]()
+        unsorted = defaultdict[pa.Schema, list[Source]](list)  # each evaluation takes milliseconds, so files share one
         for source in sources:
-            (runs if source.is_sorted and len(runs) < FAN_IN - 1 else unsorted).append(self._values(source, keys))
+            if source.is_sorted and len(runs) < FAN_IN - 1:
+                runs.append(self._values([source], keys))
+            else:
+                unsorted[source.schema].append(source)
         if unsorted:
-            runs.append(sorted_tables(chain(*unsorted), ORDER, self._scratch))
+            tables = (rows for similar in unsorted.values() for rows in self._values(similar, keys))
+            runs.append(sorted_tables(tables, ORDER, self._scratch))
         return _with_whole_instants(merged_runs(runs, ORDER))
 
-    def _values(self, source: Source, keys: KeyFilter) -> Iterator[pa.Table]:
+    def _values(self, sources: Sequence[Source], keys: KeyFilter) -> Iterator[pa.Table]:
+        """The sources have the same columns."""
         used = {*self.fields, _QUALITY, "time"}
-        stored = [name for name in source.schema.names if name.lower() in used or name == "key"]
+        stored = [name for name in sources[0].schema.names if name.lower() in used or name == "key"]
         absent = used.difference(map(str.lower, stored))
-        selected = (_with_keys(rows, keys) for rows in source.read(stored, keys.prefixes))
+        selected = (_with_keys(rows, keys) for source in sources for rows in source.read(stored, keys.prefixes))
         for rows in regrouped(selected, CHUNK_BYTES):
             inputs = rows if "key" in used else rows.drop_columns("key")
             for name in absent:
