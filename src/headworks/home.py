@@ -129,6 +129,7 @@ class Layout:
     CONSOLE_FOLDER = "runtime/console"  # the web console
     CONSOLE_LOG = "runtime/console/log"  # its output
     CONSOLE_ADDRESS = "runtime/console/address"  # its listen address
+    CONSOLE_SCRATCH = "runtime/console/scratch"  # temporary files of the reports that it computes
     CONSOLE_ACCESS = "runtime/console/access.json"  # its tokens and sessions, as digests
 
     LINK_FOLDER = "runtime/link"  # the topic link, which carries records between nodes

@@ -42,3 +42,15 @@ def grant_ended() -> Denied:
     """The error for a credential that is not accepted."""
     message = "cannot access the platform: your grant was revoked, has expired or is suspended"
     return Denied(message, hint="ask an administrator to check `hw access ls`", code="grant_ended")
+
+
+def is_internal_topic(name: str) -> bool:
+    """Whether only an administrator may read the topic, because it is not redacted."""
+    bare = re.split("[/:]", name.lower())[-1]
+    return bare in ("logs", "events", "store.changes") or bare.startswith("__")
+
+
+def check_topic(name: str) -> None:
+    """Raise Denied for a topic that only an administrator may read."""
+    if is_internal_topic(name):
+        raise Denied(f"cannot read the topic {name}: it needs the role admin", hint="use `hw logs` or `hw events`")

@@ -4,7 +4,7 @@
 
 The console is a separate, stateless process (`__main__.py`). It serves `static/`, authenticates requests (`guard.py`,
 `authentication.py`), proxies them to the platform API (`platform_calls.py`) and pushes changes to open tabs
-(`changes.py`, `tab.py`). All its data comes from the API, except that of data charts (`charts.py`).
+(`changes.py`, `tab.py`). All its data comes from the API, except that of charts and reports (`charts.py`).
 
 **To add a page** called `topics`:
 

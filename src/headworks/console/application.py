@@ -5,6 +5,8 @@
 | `./`, `NAME.js` … | GET | the page; it contains only the current user, so it needs no login |
 | `session` | GET, POST, DELETE | the current user; log in with a link or token; log out |
 | `api/v1/…` | GET, POST | proxied to the platform API (`platform_calls.py`) |
+| `api/v1/reports`, `…/NAME.csv` … | GET | the list of reports, and one as a file (`reports.py`) |
+| `reports`, `reports/NAME.csv` … | GET | the same for the page; `NAME.view` streams the progress and the latest rows |
 | `names` | GET | the names of all units that match `filter`, `show` and `node`, as in the unit list |
 | `download/NAME` | GET | all output of a unit; `times=1` adds timestamps |
 | `chart` | GET | the downsampled series for the JSON in `request` (`charts.py`) |
@@ -45,6 +47,7 @@ from headworks.console.charts import ChartProcess
 from headworks.console.commands import Commands
 from headworks.console.error_responses import fault
 from headworks.console.pages import INDEX, Pages
+from headworks.console.reports import Reports
 from headworks.console.secret_filter import SecretFilter
 from headworks.console.settings import Settings, clocks, zone_of_machine, zones_to_choose
 from headworks.console.status_page import StatusPage
@@ -76,6 +79,7 @@ class Application:
         self._zone = settings.zone or zone_of_machine()
         self._is_zone_fixed = bool(settings.zone)
         self._charts = ChartProcess(client.home, settings.platform_zone)
+        self._reports = Reports(self._visitors, self._charts, self._secrets)
         self._status = StatusPage(client, settings.frames, self._zone)
         self._commands = Commands(client.home, self._secrets)
         self._tabs = 0
@@ -86,6 +90,7 @@ class Application:
             Route("/session", _with_error_responses(self.session), methods=["GET"]),
             Route("/session", _with_error_responses(self.log_in), methods=["POST"]),
             Route("/session", _with_error_responses(self.log_out), methods=["DELETE"]),
+            *self._reports.routes(),
             Route("/api/{path:path}", _with_error_responses(self.read), methods=["GET"]),
             Route("/api/{path:path}", _with_error_responses(self.change), methods=["POST"]),
             Route("/download/{name:path}", _with_error_responses(self.download), methods=["GET"]),

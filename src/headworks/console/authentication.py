@@ -8,6 +8,7 @@ user in a header, which is ignored from any other address. The system process st
 from __future__ import annotations
 
 import asyncio
+import base64
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import NamedTuple
@@ -49,21 +50,20 @@ class Visitors:
         self._cookie_seed = crc32(bytes(client.home) + settings.public_host.encode())
         self._cache: dict[str, tuple[object, GrantHolder]] = {}  # by digest, with the revision of the grants
 
-    async def authenticate(self, http: HTTPConnection) -> Visitor:
+    async def authenticate(self, http: HTTPConnection, *, accepts_basic: bool = False) -> Visitor:
         """Like `identify`, for data that the console serves itself, which covers all apps."""
-        visitor = await self.identify(http)
+        visitor = await self.identify(http, accepts_basic=accepts_basic)
         if visitor.app:
             raise outside_app("use this part of the console", visitor.app)
         return visitor
 
-    async def identify(self, http: HTTPConnection) -> Visitor:
+    async def identify(self, http: HTTPConnection, *, accepts_basic: bool = False) -> Visitor:
         """Return the visitor. Raises Denied for an unknown one, or Unavailable if the platform cannot be queried."""
         if (visitor := _proxy_user(self._proxy, http)) is not None:
             return visitor
-        scheme, _, token = http.headers.get("authorization", "").partition(" ")
-        if scheme.lower() == "bearer" and token.strip():
+        if token := _token_in(http, accepts_basic=accepts_basic):
             with suppress(Denied):  # an authenticating proxy may add its own token
-                return await self._find(digest_of(token.strip()))
+                return await self._find(digest_of(token))
         if not (secret := self.secret_in(http)):
             raise _not_logged_in()
         return await self._find(digest_of(secret))
@@ -110,6 +110,17 @@ class Visitors:
     def _look_up(self, digest: str, *, was_valid: bool) -> GrantHolder:
         """Users who are logged in stay so during an outage of the system process."""
         return (stored_holder if was_valid else query_holder)(self._client.home, digest)
+
+
+def _token_in(http: HTTPConnection, *, accepts_basic: bool) -> str:
+    """Browsers repeat a Basic password by themselves, so only URLs that change nothing may accept it."""
+    scheme, _, credentials = http.headers.get("authorization", "").partition(" ")
+    if scheme.lower() == "bearer":
+        return credentials.strip()
+    if scheme.lower() == "basic" and accepts_basic:
+        with suppress(ValueError):
+            return base64.b64decode(credentials).partition(b":")[2].decode().strip()
+    return ""
 
 
 def _not_logged_in() -> Denied:

@@ -1,17 +1,20 @@
-"""Passes chart requests to `operations/charts/`. Its own process keeps the console responsive, and ends when idle."""
+"""Passes charts and reports to `operations/charts/`, whose process keeps the console responsive and ends when idle."""
 
 from __future__ import annotations
 
 import asyncio
+import shutil
 import sys
 from asyncio.subprocess import PIPE, Process
 from contextlib import suppress
 from pathlib import Path
 
 from headworks.errors import Refused, Unavailable
+from headworks.home import Layout
 
 IDLE_S, RESPONSE_S = 120.0, 90.0
 REQUEST_CHARS_MAX, RESPONSE_BYTES_MAX = 8192, 128 << 20
+_FAILURES = {"chart": "cannot draw the chart", "report": "cannot compute the report"}
 
 
 class ChartProcess:
@@ -19,16 +22,15 @@ class ChartProcess:
 
     def __init__(self, home: Path, zone: str) -> None:
         self._command = (sys.executable, "-X", "utf8", "-P", "-m", "headworks.operations.charts", str(home), zone)
+        self._scratch = home / Layout.CONSOLE_SCRATCH
         self._lock = asyncio.Lock()
         self._process: Process | None = None
         self._idle: asyncio.TimerHandle | None = None
 
-    async def ask(self, request: str) -> tuple[int, bytes]:
+    async def ask(self, request: str, kind: str = "chart") -> tuple[int, bytes]:
         """Return the HTTP status and the body."""
         if len(request) > REQUEST_CHARS_MAX or "\n" in request:
-            raise Refused(
-                f"cannot draw the chart: the request must be one line of up to {REQUEST_CHARS_MAX} characters"
-            )
+            raise Refused(f"{_FAILURES[kind]}: the request must be one line of up to {REQUEST_CHARS_MAX} characters")
         async with self._lock:
             if self._idle is not None:
                 self._idle.cancel()
@@ -36,12 +38,12 @@ class ChartProcess:
             try:
                 with suppress(OSError, ValueError):
                     async with asyncio.timeout(RESPONSE_S):
-                        line = await self._exchange(request)
+                        line = await self._exchange(f"{kind} {request}")
             finally:
                 if not line.endswith(b"\n"):  # a late response would go to the next request
                     self._stop()
             if self._process is None:
-                raise Unavailable("cannot draw the chart: its process failed or timed out")
+                raise Unavailable(f"{_FAILURES[kind]}: its process failed or timed out")
             self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._stop)
         status, _, body = line.partition(b" ")
         return int(status), body
@@ -60,4 +62,5 @@ class ChartProcess:
         if self._process is not None:
             with suppress(ProcessLookupError):
                 self._process.kill()
+            shutil.rmtree(self._scratch, ignore_errors=True)
         self._process = None

@@ -12,9 +12,9 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import output_options
 from headworks.cli.query_extra import require_query_extra
-from headworks.cli.remote.policy import check_topic
 from headworks.errors import Refused
 from headworks.operations.platform_zone import zone_of
+from headworks.roles import check_topic
 
 
 @click.command()

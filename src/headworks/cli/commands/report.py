@@ -14,13 +14,13 @@ import click
 from headworks.cli.context import CliContext, is_terminal, print_lines
 from headworks.cli.options import output_options
 from headworks.cli.query_extra import require_query_extra
-from headworks.cli.remote.policy import check_topic
 from headworks.cli.text import Display, cells, columns
 from headworks.errors import Refused
 from headworks.foundation import files
 from headworks.foundation.control_characters import escape_controls
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.listener import ThrottledProgress
+from headworks.roles import check_topic
 
 if TYPE_CHECKING:  # it needs an extra
     from headworks.operations.reports.running import ComputedReport

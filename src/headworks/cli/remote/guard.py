@@ -29,7 +29,7 @@ from headworks.host.accounts import user_of
 from headworks.model.limits import NAME
 from headworks.native.accounts import effective_uid
 from headworks.native.files import open_descriptor, set_owner
-from headworks.roles import name_in_app, outside_app
+from headworks.roles import check_topic, name_in_app, outside_app
 
 ON_SERVER = "log in to the server and run the command there"
 
@@ -113,7 +113,7 @@ def authorize(command: click.Command, name: str, values: dict[str, Any], role: s
     if role == "admin":
         return
     if name in ("topic tail", "topic redrive", "topic reset"):
-        policy.check_topic(values["name"])
+        check_topic(values["name"])
     if app:
         _limit_to_app(name, values, app)
     if name in ("upgrade", "rollback"):  # these also update Headworks itself, without the API

@@ -6,7 +6,6 @@ opening one to another role, check what it reads and which of its options name f
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -84,7 +83,6 @@ PRIVILEGED_READERS = (
     "topic history",
     "topic redrive",
 )
-INTERNAL_TOPICS = ("logs", "events", "store.changes")  # they are not redacted
 
 
 def check_command(command: str, role: str, app: str) -> None:
@@ -108,9 +106,3 @@ def reads_stdin(command: str, parameters: Mapping[str, Any]) -> bool:
     return command in STDIN_COMMANDS or (
         command not in STDOUT_PATHS and any(value in ("-", ("-",)) for value in parameters.values())
     )
-
-
-def check_topic(name: str) -> None:
-    """Raise Denied for a topic that only an administrator may read."""
-    if (bare := re.split("[/:]", name.lower())[-1]) in INTERNAL_TOPICS or bare.startswith("__"):
-        raise Denied(f"cannot read the topic {name}: it needs the role admin", hint="use `hw logs` or `hw events`")

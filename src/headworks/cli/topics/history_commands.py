@@ -32,8 +32,8 @@ _ASSIGNMENT = re.compile(r'\s*(?:"((?:[^"]|"")+)"\s*|([^=]+))=(.*\S)\s*', re.DOT
 def history(cli: CliContext, name: str) -> None:
     """Show a topic's history: its extent, gaps and changes."""
     from headworks.cli.query_extra import require_query_extra
-    from headworks.cli.remote.policy import check_topic
     from headworks.cli.topics.history_views import overview_view
+    from headworks.roles import check_topic
 
     if cli.is_restricted:
         check_topic(name)

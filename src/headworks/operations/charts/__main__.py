@@ -1,4 +1,6 @@
-"""Answers chart requests, one line of JSON each, until stdin closes. Arguments: the home and the platform's zone.
+"""Answers requests until stdin closes. Arguments: the home and the platform's zone.
+
+Each request is a line with its kind, `chart` or `report`, and its JSON.
 
 A request runs for one time slice. If it is unfinished, the response has `pending`, and repeating the request continues
 it. A long scan therefore neither times out nor blocks other viewers, and stops when nobody waits for it.
@@ -26,6 +28,7 @@ from headworks.operations.applied_spec import applied_spec
 from headworks.operations.charts.cache import ExtractCache
 from headworks.operations.charts.downsampling import Downsampler
 from headworks.operations.charts.extraction import Extract
+from headworks.operations.charts.report_jobs import ReportJobs
 from headworks.operations.charts.request import ChartRequest
 from headworks.operations.charts.topic_scan import TopicScanner
 from headworks.operations.topics.connection import connected
@@ -133,12 +136,14 @@ class Charts:
 def main() -> None:
     """Each response is a line with the HTTP status and the body."""
     gc.set_threshold(500_000)  # records have no cycles, and scanning them is expensive
-    charts = Charts(Path(sys.argv[1]), sys.argv[2])
+    home = Path(sys.argv[1])
+    charts, reports = Charts(home, sys.argv[2]), ReportJobs(home)
     for line in sys.stdin.buffer:
+        kind, _, request = line.partition(b" ")
         try:
-            status, response = 200, charts.respond(line)
+            status, response = 200, (reports if kind == b"report" else charts).respond(request)
         except (Error, OSError) as cause:
-            error = cause if isinstance(cause, Error) else Unavailable(f"cannot draw the chart: {cause}")
+            error = cause if isinstance(cause, Error) else Unavailable(f"cannot load the {kind.decode()}: {cause}")
             status, response = error.http_status, error.to_dict()
         sys.stdout.buffer.write(b"%d %b\n" % (status, msgspec.json.encode(response)))
         sys.stdout.buffer.flush()
