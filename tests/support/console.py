@@ -29,6 +29,18 @@ class Answer(NamedTuple):
         return json.loads(self.text)
 
 
+def call(host: str, method: str, path: str, body: Any = None, **headers: str) -> Answer:
+    """One request to the console at this address."""
+    connection = http.client.HTTPConnection(host, timeout=60)
+    named = {name.replace("_", "-"): value for name, value in headers.items()}
+    try:
+        connection.request(method, path, None if body is None else json.dumps(body), named)
+        response = connection.getresponse()
+        return Answer(response.status, response.headers, response.read().decode())
+    finally:
+        connection.close()
+
+
 class Console:
     """The console of a platform, which is started if need be."""
 
@@ -38,14 +50,7 @@ class Console:
 
     def call(self, method: str, path: str, body: Any = None, **headers: str) -> Answer:
         """One request; `user_agent="x"` is the header `User-Agent`."""
-        connection = http.client.HTTPConnection(self.host, timeout=60)
-        named = {name.replace("_", "-"): value for name, value in headers.items()}
-        try:
-            connection.request(method, path, None if body is None else json.dumps(body), named)
-            response = connection.getresponse()
-            return Answer(response.status, response.headers, response.read().decode())
-        finally:
-            connection.close()
+        return call(self.host, method, path, body, **headers)
 
     def secret(self, role: str = "operator", name: str = "") -> str:
         """The secret of a new login link or token."""

@@ -66,7 +66,7 @@ def test_three_lines_fit_one_screen_with_their_limits_and_alarms(wall: Tab) -> N
     oven.get_by_role("link", name="oven-14 is too hot").last.click()
     expect(page.get_by_role("heading", level=1)).to_have_text("oven-14 is too hot")
 
-    expect(page.locator("#nav").get_by_role("link")).to_have_count(3)
+    expect(page.locator("#nav").get_by_role("link")).to_have_count(4)
     page.get_by_role("button", name="More").click()
     expect(page.get_by_role("link", name="Topics")).to_be_visible()
     wall.open("topics/readings?chart=value.celsius,value.amps&key=oven-14")

@@ -7,6 +7,7 @@ import { page as episode } from "./pages/episode.js";
 import { page as silences } from "./pages/silences.js";
 import { page as devices } from "./pages/devices.js";
 import { page as dashboards } from "./pages/dashboards.js";
+import { page as reports } from "./pages/reports.js";
 import { page as deadLetters } from "./pages/dead_letters.js";
 import { page as units } from "./pages/units.js";
 import { page as unit } from "./pages/unit.js";
@@ -33,6 +34,7 @@ export const PAGES = [
   { name: "silences", within: "overview", page: silences },
   { name: "devices", title: "Devices", page: devices },
   { name: "dashboards", title: "Dashboards", page: dashboards },
+  { name: "reports", title: "Reports", page: reports },
   { name: "units", title: "Units", page: units },
   { name: "unit", within: "units", page: unit },
   { name: "apps", title: "Apps", page: apps },

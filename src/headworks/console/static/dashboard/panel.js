@@ -9,7 +9,8 @@ const GRACE_MS = 6000; // beyond two polling intervals, before data is overdue
 /**
  * @typedef {import("../view.js").View & { query: Record<string, string> }} View
  * @typedef {{ topic: string, field: string, key: string, labels?: string[], title: string, unit: string }} Source
- * @typedef {Source & { trend: boolean, decimals?: number | null, words?: string[], compare?: Source[] }} PanelSpec
+ * @typedef {{ table?: string, bars?: string, per?: string, period_s?: number | null }} ReportSource
+ * @typedef {Source & ReportSource & { trend: boolean, decimals?: number | null, words?: string[], compare?: Source[] }} PanelSpec
  * @typedef {{ from: number, to: number, fontPx?: number, columns?: number }} Slot the items to draw, and how
  */
 

@@ -28,5 +28,5 @@ export async function page(view) {
     ? [board.pageControls(), open > 0 && h("a", { href: "#/overview" }, badge("trouble", many(open, "alert"))), h("b", { class: "num" }, clock(now()).slice(0, 5)), h("a", { class: "button", href }, "Exit")]
     : [dashboards.length > 1 && h("nav", { class: "tabs", "aria-label": "Dashboards" }, dashboards.map(({ name, title }) => h("a", { href: `#/dashboards/${name}`, "aria-current": name === dashboard.name && "page" }, title))),
       h("a", { class: "button off", href: `${href}?wall=1` }, "Wall display")];
-  return [head(dashboard.title, `Last ${span(dashboard.period_s)}`, tools), panels];
+  return [head(dashboard.title, dashboard.panels.some(({ table, bars }) => !table && !bars) && `Last ${span(dashboard.period_s)}`, tools), panels];
 }
