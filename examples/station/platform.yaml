@@ -59,6 +59,7 @@ dashboards:
       - {value: level, key: pump-*, title: Tank level}
       - {trend: level, key: pump-*, title: Tank level}
       - {trend: flow, key: pump-*, title: Flow}
+      - {bars: pumping.volume, title: Volume by shift}
 
 services:                   # your own long-running programs
   plc:                      # simulates the pumps' controllers

@@ -12,6 +12,12 @@ from xml.etree import ElementTree
 import pytest
 from aiosmtpd.controller import Controller
 
+from headworks.cli.remote.policy import check_topic
+from headworks.client import Client
+from headworks.errors import Denied
+from headworks.operations.query import engine
+from headworks.operations.query.scan import Scan
+from headworks.operations.query.tables import TableCatalog
 from support.cli import site
 from support.ports import free_port
 from support.waiting import wait_for
@@ -28,6 +34,7 @@ reports:
     hold: 2d
     measures: {kwh: {increase: kwh, unit: kWh}}
     to: "smtp://127.0.0.1:%d?to=a@example.org,b@example.org"
+  chatter: {topic: logs, hold: forever, measures: {lines: {count: key}}}
 tasks:
   monthly: {command: [hw, report, energy, --last, month, --send], trigger: {cron: 0 7 1 * *}}
 """
@@ -107,6 +114,12 @@ def test_a_task_mails_the_month_before_its_scheduled_time(plant):
     (attachment,) = mail.iter_attachments()
     assert attachment.get_filename() == "energy-2026-03-01.xlsx" and len(sheet_rows(attachment.get_content())) == 32
     assert sheet_rows(attachment.get_content(), 2)[1][3] == 743 + 672
+
+
+def test_a_guard_judges_a_report_by_its_topic(plant, tmp_path):
+    catalog = TableCatalog(lambda: Client(plant[0].home), print, tmp_path, Scan())
+    with pytest.raises(Denied, match="topic logs"):
+        engine.run("from reports.chatter", catalog, "256MB", print, guard=check_topic)
 
 
 @pytest.mark.slow

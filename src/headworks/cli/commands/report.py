@@ -18,7 +18,7 @@ from headworks.cli.text import Display, cells, columns
 from headworks.errors import Refused
 from headworks.foundation import files
 from headworks.foundation.control_characters import escape_controls
-from headworks.operations.applied_spec import applied_spec
+from headworks.operations.applied_spec import applied_spec, report_named
 from headworks.operations.listener import ThrottledProgress
 from headworks.roles import check_topic
 
@@ -60,7 +60,7 @@ def report(cli: CliContext, /, name: str | None, **choice: Any) -> None:
     from headworks.native.programs import lower_priority
     from headworks.operations.reports import documents, mailing, ranges, running
 
-    declared = running.report_named(applied_spec(cli.client()), name)
+    declared = report_named(applied_spec(cli.client()), name)
     if cli.is_restricted:
         check_topic(declared.topic)
     if choice["send"]:

@@ -9,9 +9,10 @@ from collections.abc import Mapping, Sequence
 
 from headworks.config.building.alerts import destination_url
 from headworks.config.building.declared import Declared, KeyPath
-from headworks.config.building.list_files import read_rows
+from headworks.config.building.list_files import Rows, read_rows
 from headworks.config.schema.reports import ReportMeasure, ReportSettings
 from headworks.connectors.device_lists import UNIT_CHARS_MAX, pack
+from headworks.connectors.list_files.findings import Findings
 from headworks.connectors.list_formats import ListFormat
 from headworks.errors import Refused
 from headworks.model.dashboards import DECIMALS_MAX
@@ -169,7 +170,7 @@ def _keys(declared: Declared, report_path: KeyPath, entries: list[str]) -> tuple
     for entry in entries:
         if re.search(r"(?i)^(csv|xlsx):|\.(csv|xlsx)$", entry):
             try:
-                listed = read_rows(declared, path, entry, _KEY_LIST, lambda rows, _: rows) or {}
+                listed = read_rows(declared, path, entry, _KEY_LIST, _check_unique) or {}
             except Refused as error:
                 declared.refuse(path, error.message, error.hint)
                 continue
@@ -181,6 +182,15 @@ def _keys(declared: Declared, report_path: KeyPath, entries: list[str]) -> tuple
     if len(rows) + len(patterns) > LISTED_KEYS_MAX:
         declared.refuse(path, f"too many keys (the limit is {LISTED_KEYS_MAX:,})", "use a glob pattern")
     return tuple(patterns), pack(list(rows.values()))
+
+
+def _check_unique(rows: Rows, findings: Findings) -> Rows:
+    lines = dict[str, int]()
+    for line, row in rows.items():
+        with findings.at(line):
+            if lines.setdefault(row["name"], line) != line:
+                raise Refused(f"`{row['name']}` is listed twice", hint="list each key once")
+    return rows
 
 
 def _minute_of_day(declared: Declared, path: KeyPath, text: str) -> int | None:

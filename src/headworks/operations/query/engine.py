@@ -50,7 +50,7 @@ def run(
     """Pass the result to `consume`, which must read all rows before it prints any, because reading can still fail.
 
     A narrowed scan can lack a column, or infer another type for it. If the statement fails, it gets a full scan.
-    With a `guard`, which must accept the name of each table, the statement can open no other files.
+    With a `guard`, which must accept the topic or stage of each table, the statement can open no other files.
     """
     catalog.edition = zone.edition
     requested, warnings = catalog.scan, list(catalog.warnings)
@@ -87,8 +87,8 @@ def _result(
             tables = dict.fromkeys(_table_names(tree, frozenset()))
             catalog.used = _used_names(sql, tree, [name for _, name in tables])
             if guard is not None:
-                for _, name in tables:
-                    guard(name)
+                for table in tables:
+                    guard(catalog.source_of(*table))
             files = {table: catalog.files(*table) for table in tables}
             views = [_create_view(database, catalog, *table, writers) for table, writers in files.items()]
             if guard is not None:

@@ -20,7 +20,7 @@ from headworks.history.snapshot import ArchiveSnapshot
 from headworks.history.topic_chunks import offset_ranges
 from headworks.model.reports import TOTAL
 from headworks.native.files import link_file
-from headworks.operations.applied_spec import applied_spec
+from headworks.operations.applied_spec import applied_spec, report_named
 from headworks.operations.listener import Reporter, ThrottledProgress
 from headworks.operations.query.cache import QueryCache
 from headworks.operations.query.conversion import TopicConversion
@@ -71,6 +71,12 @@ class TableCatalog:
         if self.used is None or column.lower() in self.used:
             self.warn(f"column `{column}` of {table} {predicate}")
 
+    def source_of(self, schema: str, name: str) -> str:
+        """The topic or stage that a table reads."""
+        if schema != REPORTS:
+            return name
+        return report_named(applied_spec(self._client()), name).topic
+
     def files(self, schema: str, name: str) -> Files:
         """An unqualified name is a topic if that exists, and otherwise a stage."""
         directory, topics = Path(tempfile.mkdtemp(dir=self.scratch)), []
@@ -108,7 +114,7 @@ class TableCatalog:
 
     def _cells(self, name: str, directory: Path) -> Files:
         """A report's `sql` and its total can depend on every period, so the statement must not narrow their range."""
-        from headworks.operations.reports.running import finished, report_named, run_report
+        from headworks.operations.reports.running import finished, run_report
 
         platform = applied_spec(self._client())
         report, period = report_named(platform, name), self.scan.period

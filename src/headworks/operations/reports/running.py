@@ -17,9 +17,8 @@ import duckdb
 import pyarrow as pa
 
 from headworks.client import Client
-from headworks.config.reading.suggestions import did_you_mean
 from headworks.devices.labels import topic_labels
-from headworks.errors import Error, NotFound, Refused, Unavailable
+from headworks.errors import Error, Refused, Unavailable
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE
 from headworks.history.archives import archive_of_topic
 from headworks.history.files.file_names import DAY_MS
@@ -31,7 +30,7 @@ from headworks.history.topic_chunks import offset_ranges
 from headworks.history.topic_coverage import TopicCoverage
 from headworks.model.reports import ReportSpec
 from headworks.model.specs import PlatformSpec
-from headworks.operations.applied_spec import applied_spec
+from headworks.operations.applied_spec import applied_spec, report_named
 from headworks.operations.query.cache import QueryCache
 from headworks.operations.query.conversion import TopicConversion, code_versions
 from headworks.operations.reports.ranges import ReportRequest, calendar_of, period_starts, requested_span, with_period
@@ -63,15 +62,6 @@ def finished(steps: Steps[T], progress: Callable[[str], object] = lambda _: None
         except StopIteration as stop:
             result: T = stop.value
             return result
-
-
-def report_named(platform: PlatformSpec, name: str) -> ReportSpec:
-    """Raises NotFound."""
-    reports = {report.name: report for report in platform.reports}
-    if name not in reports:
-        hint = did_you_mean(name, reports, "reports") if reports else "add `reports:` to the platform.yaml of this node"
-        raise NotFound(f"cannot find the report {name[:80]}", hint=hint)
-    return reports[name]
 
 
 def run_request(client: Client, request: ReportRequest, reference: float | None = None) -> Steps[ComputedReport]:
