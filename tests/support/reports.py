@@ -109,7 +109,7 @@ def reference_cell(spec, readings, period, gaps):
 
 def counter_shares(spec, readings, period):
     shares, guesses = [], set()
-    for start, end, increase, guess in counter_steps(readings, spec.resets, spec.rollover, spec.max_rate):
+    for start, end, increase, guess in counter_steps(readings, spec.resets, spec.rollover, spec.max_rate, spec.hold_ms):
         if not spec.hold_s or spec.resets or start == end:
             if (max(start, end - 1) if spec.hold_s else end) not in period:
                 continue
@@ -127,11 +127,11 @@ def counter_shares(spec, readings, period):
 
 
 @cache
-def counter_steps(readings, resets, rollover, max_rate):
+def counter_steps(readings, resets, rollover, max_rate, hold_ms):
     def is_possible(rise, ms):
         return rise >= 0 and (max_rate is None or rise <= max(ms, 1000) / 1000 * max_rate)
 
-    steps, levels = [], []
+    steps, levels, rises = [], [], []
     t0, v0 = readings[0] if readings else (0, 0)
     for (t, v), (t_next, v_next) in pairwise([*readings[1:], (math.inf, 0)]):
         levels = [level for level in levels if t - level[0] <= 7 * DAY][-32:]
@@ -139,9 +139,10 @@ def counter_steps(readings, resets, rollover, max_rate):
             steps.append((t, t, 0, "glitch"))
             continue
         rise, guess = v - v0, ""
-        for number, (_, old_t, old, size, count) in enumerate(levels):
+        for number, (_, old_t, old, size, count, pace) in enumerate(levels):
             returns = v0 < old <= v if size < 0 else v < v0
             is_declared = resets and is_possible(rise, t - t0) and -size >= old / 10
+            is_declared &= not (rise > 10 * pace > 0 and t - t0 <= hold_ms)
             if returns and not is_declared and abs(rise) > abs(size) / 2 and is_possible(v - old, t - old_t):
                 del steps[count:], levels[number:]
                 t0, rise, guess = old_t, v - old, "glitch"
@@ -149,13 +150,15 @@ def counter_steps(readings, resets, rollover, max_rate):
         else:
             wrapped = rise + (rollover or 0)
             if is_possible(rise, t - t0):
-                guess = "jump" if rise > v0 and not (resets or rollover or max_rate) else ""
+                rises.append((t, rise))
+                guess = "jump" if rise > max(v0, 1) and not (resets or rollover or max_rate) else ""
             elif (
                 rollover and rise < 0 and is_possible(wrapped, t - t0) and wrapped < rollover / (2 if max_rate else 10)
             ):
                 rise = wrapped
             else:
-                levels.append((t, t0, v0, rise, len(steps)))
+                pace = max([0, *(size for at, size in rises if at // DAY >= t // DAY - 7)])
+                levels.append((t, t0, v0, rise, len(steps), pace))
                 is_reset = rise < 0 and (-rise >= v0 / 10 if resets else v <= v0 / 10) and is_possible(v, t - t0)
                 rise, guess = (v, "" if resets else "reset") if is_reset else (0, "jump")
         steps.append((t0, t, rise, guess))

@@ -6,13 +6,16 @@ abruptly to an earlier level, everything in between was a glitch. The steps sinc
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Generic, Literal, NamedTuple, TypeVar
 
+from headworks.history.files.file_names import DAY_MS
 from headworks.model.reports import MeasureSpec
 
-EXCURSION_MS_MAX = 7 * 86_400_000
+EXCURSION_MS_MAX = 7 * DAY_MS
+PACE_DAYS, LEAP_FACTOR = 7, 10  # a leap is this much larger than any step of these earlier UTC days
 EXCURSIONS_MAX = 32  # that can still be cancelled
 ELAPSED_MS_MIN = 1000  # readings that arrive together may have nearly the same timestamp
 ROUNDING = 1e-9  # a bound on the relative error of a difference
@@ -47,12 +50,21 @@ class Rise(NamedTuple):
 
 @dataclass
 class _Excursion(Generic[Owner]):
-    """The counter left its level `before` by `size`, with its reading at `since_ms`."""
+    """The counter left its level `before` by `size`, with its reading at `since_ms`.
+
+    After a declared reset, only a step above `leap` can be a return. Otherwise `leap` is None.
+    """
 
     before: Reading
     since_ms: int
     size: float
+    leap: float | None
     steps: list[Step[Owner]] = field(default_factory=list)
+
+
+def lookback_ms(measure: MeasureSpec) -> int:
+    """How far back all readings can affect a step."""
+    return EXCURSION_MS_MAX + (PACE_DAYS * DAY_MS if measure.resets else 0)
 
 
 class Counter(Generic[Owner]):
@@ -63,6 +75,7 @@ class Counter(Generic[Owner]):
         self._previous: Reading | None = None
         self._undecided: tuple[Reading | Rise, Owner] | None = None
         self._excursions = list[_Excursion[Owner]]()
+        self._largest_steps = dict[int, float]()  # by day, only with `resets`
 
     def add(self, entry: Reading | Rise, owner: Owner) -> None:
         """Add a reading, or a rise that begins with the previous reading."""
@@ -93,16 +106,14 @@ class Counter(Generic[Owner]):
                 self._step(reading, after, owner)
         else:
             self._record(self._previous, entry.last, entry.last.value - self._previous.value, "", owner)
+            self._note_pace(entry.last.time_ms, entry.largest_step)
 
     def _may_hide_glitch(self, first: Reading, rise: Rise, following: Reading | None) -> bool:
         """Whether the last reading of a rise can be a spike, or one of its steps a return."""
         last, largest_step = rise.last.value, rise.largest_step + abs(rise.last.value) * ROUNDING
-        if self._measure.resets:
-            falls = [fall for fall in self._excursions if not _is_declared_reset(fall.before.value, fall.size)]
-        elif following is not None and last - largest_step <= following.value < last:
+        if not self._measure.resets and following is not None and last - largest_step <= following.value < last:
             return True
-        else:
-            falls = self._excursions
+        falls = (fall for fall in self._excursions if largest_step > (fall.leap or 0))
         return any(first.value < fall.before.value <= last and largest_step > -fall.size / 2 > 0 for fall in falls)
 
     def _step(self, reading: Reading, following: Reading | None, owner: Owner) -> None:
@@ -118,13 +129,15 @@ class Counter(Generic[Owner]):
             del self._excursions[number:]
             self._record(level, reading, reading.value - level.value, "glitch", owner)
         elif self._is_plausible(change, elapsed_ms):
-            is_doubtful = change > before.value and not (measure.resets or measure.rollover or measure.max_rate)
+            self._note_pace(reading.time_ms, change)
+            is_doubtful = change > max(before.value, 1) and not (measure.resets or measure.rollover or measure.max_rate)
             self._record(before, reading, change, "jump" if is_doubtful else "", owner)
         elif self._has_wrapped(change, elapsed_ms):
             self._record(before, reading, change + (measure.rollover or 0), "", owner)
         else:
-            self._excursions.append(_Excursion(before, reading.time_ms, change))
-            is_low = _is_declared_reset(before.value, change) if measure.resets else reading.value <= before.value / 10
+            is_low = -change >= before.value / 10 if measure.resets else reading.value <= before.value / 10
+            leap = self._leap(reading.time_ms) if measure.resets and is_low else None
+            self._excursions.append(_Excursion(before, reading.time_ms, change, leap))
             if change < 0 and is_low and self._is_plausible(reading.value, elapsed_ms):
                 self._record(before, reading, reading.value, "" if measure.resets else "reset", owner)
             else:
@@ -137,17 +150,29 @@ class Counter(Generic[Owner]):
 
     def _cancelled_excursion(self, before: Reading, reading: Reading) -> int | None:
         """The oldest excursion from which a reading returns abruptly."""
-        change = reading.value - before.value
-        counts_up = self._measure.resets and self._is_plausible(change, reading.time_ms - before.time_ms)
+        change, elapsed_ms = reading.value - before.value, reading.time_ms - before.time_ms
         for number, excursion in enumerate(self._excursions):
             level, size = excursion.before, excursion.size
-            if counts_up and _is_declared_reset(level.value, size):
-                continue
+            if excursion.leap is not None and self._is_plausible(change, elapsed_ms):
+                is_leap = change > excursion.leap and elapsed_ms <= self._measure.hold_ms
+                if not is_leap:
+                    continue
             returns = before.value < level.value <= reading.value if size < 0 else change < 0
             continues = self._is_plausible(reading.value - level.value, reading.time_ms - level.time_ms)
             if returns and continues and abs(change) > abs(size) / 2:
                 return number
         return None
+
+    def _note_pace(self, time_ms: int, step: float) -> None:
+        if self._measure.resets:
+            day = time_ms // DAY_MS
+            self._largest_steps[day] = max(step, self._largest_steps.get(day, 0.0))
+
+    def _leap(self, time_ms: int) -> float:
+        """A scale adds a batch in one step. A slow counter that regains its level in one step was not reset."""
+        first_day = time_ms // DAY_MS - PACE_DAYS
+        self._largest_steps = {day: step for day, step in self._largest_steps.items() if day >= first_day}
+        return LEAP_FACTOR * max(self._largest_steps.values(), default=0.0) or math.inf
 
     def _is_plausible(self, increase: float, elapsed_ms: int) -> bool:
         max_rate = self._measure.max_rate
@@ -179,8 +204,3 @@ class Counter(Generic[Owner]):
     def _accept_oldest(self) -> None:
         for step in self._excursions.pop(0).steps:
             self._book(step)
-
-
-def _is_declared_reset(level: float, change: float) -> bool:
-    """With `resets`, a fall by a tenth or more restarts from zero."""
-    return -change >= level / 10

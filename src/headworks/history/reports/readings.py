@@ -185,7 +185,7 @@ def _value_sql(measure: MeasureSpec) -> str:
 
 def _invalid(measure: MeasureSpec, error: Exception) -> Refused:
     cause = str(error).partition("\n")[0]
-    hint = "a measure is an expression in DuckDB's SQL on the fields of one reading"
+    hint = """use DuckDB's SQL on the fields of one reading; quote a keyword or an unusual name, as in '"on"'"""
     if "VARCHAR" in cause:
         hint = "a field is stored as text; convert it with try_cast(… as double), or `hw topic correct --retype`"
     return Refused(f"the measure `{measure.name}` is invalid: {cause}", hint=hint)

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from functools import reduce
 
 from headworks.history.files.file_names import DAY_MS
-from headworks.history.reports.counters import EXCURSION_MS_MAX
+from headworks.history.reports.counters import EXCURSION_MS_MAX, PACE_DAYS, lookback_ms
 from headworks.history.reports.ledger import Ledger
 from headworks.history.reports.periods import Grid
 from headworks.history.reports.readings import day_span
@@ -19,7 +19,7 @@ from headworks.history.reports.series import MEMORY_MS
 from headworks.history.reports.summaries import Run, Summaries, is_good
 from headworks.model.reports import ReportSpec
 
-CONTEXT_MS = MEMORY_MS + EXCURSION_MS_MAX + 2 * DAY_MS  # beyond a range, in which a reading can affect it
+CONTEXT_MS = MEMORY_MS + EXCURSION_MS_MAX + (PACE_DAYS + 2) * DAY_MS  # beyond a range, in which a reading can affect it
 _QUALITY, _VALUE = ":quality", ":value"  # no label has such a name
 _RunsByKey = dict[str, list[Run]]
 
@@ -29,12 +29,12 @@ class Scan:
 
     def __init__(self, report: ReportSpec, grid: Grid, days: list[int], summaries: Summaries, ledger: Ledger) -> None:
         self._grid, self._summaries, self._ledger = grid, summaries, ledger
-        has_counter = any(measure.kind == "increase" for measure in report.measures)
+        counters = [measure for measure in report.measures if measure.kind == "increase"]
         oldest = bisect_left(days, (grid.start_ms - CONTEXT_MS) // DAY_MS)
-        first = bisect_left(days, (grid.start_ms - EXCURSION_MS_MAX * has_counter) // DAY_MS)
+        first = bisect_left(days, (grid.start_ms - max(map(lookback_ms, counters), default=0)) // DAY_MS)
         end = bisect_left(days, -(-grid.end_ms // DAY_MS))
         self._before, self._within = days[oldest:first], days[first:end]
-        self._after = days[end:] if has_counter else []
+        self._after = days[end:] if counters else []
         self._pasts = [_RunsByKey() for _ in report.measures]  # the runs that determine the state after `_before`
 
     def run(self) -> Iterator[str]:
