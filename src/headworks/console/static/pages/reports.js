@@ -245,6 +245,11 @@ export async function page(view) {
     !report && !fault && h("section", { class: "panel", role: "status" }, nothing("Computing …", progress)),
     report && results(view, report),
     report &&
-      h("div", { class: "head" }, h("p", { class: "small" }, usage), h("div", { class: "tools" }, command(url))),
+      h(
+        "div",
+        { class: "head" },
+        h("p", { class: "small" }, usage),
+        h("div", { class: "tools report-url" }, command(url)),
+      ),
   ];
 }
