@@ -39,7 +39,7 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 import headworks
 from headworks.client import Client
 from headworks.client.find_home import shown_name
-from headworks.console import output, platform_calls
+from headworks.console import output, platform_calls, reports
 from headworks.console.alert_list import AlertQuery
 from headworks.console.authentication import Visitor, Visitors
 from headworks.console.changes import Changes
@@ -47,7 +47,6 @@ from headworks.console.charts import ChartProcess
 from headworks.console.commands import Commands
 from headworks.console.error_responses import fault
 from headworks.console.pages import INDEX, Pages
-from headworks.console.reports import Reports
 from headworks.console.secret_filter import SecretFilter
 from headworks.console.settings import Settings, clocks, zone_of_machine, zones_to_choose
 from headworks.console.status_page import StatusPage
@@ -79,7 +78,7 @@ class Application:
         self._zone = settings.zone or zone_of_machine()
         self._is_zone_fixed = bool(settings.zone)
         self._charts = ChartProcess(client.home, settings.platform_zone)
-        self._reports = Reports(self._visitors, self._charts, self._secrets)
+        self._reports = reports.Reports(self._visitors, self._charts, self._secrets)
         self._status = StatusPage(client, settings.frames, self._zone)
         self._commands = Commands(client.home, self._secrets)
         self._tabs = 0
@@ -90,7 +89,7 @@ class Application:
             Route("/session", _with_error_responses(self.session), methods=["GET"]),
             Route("/session", _with_error_responses(self.log_in), methods=["POST"]),
             Route("/session", _with_error_responses(self.log_out), methods=["DELETE"]),
-            *self._reports.routes(),
+            *(Route(path, self._reports.respond, methods=["GET"]) for path in reports.PATHS),
             Route("/api/{path:path}", _with_error_responses(self.read), methods=["GET"]),
             Route("/api/{path:path}", _with_error_responses(self.change), methods=["POST"]),
             Route("/download/{name:path}", _with_error_responses(self.download), methods=["GET"]),

@@ -15,7 +15,6 @@ from typing import Any
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
-from starlette.routing import Route
 
 from headworks.console.authentication import Visitors
 from headworks.console.charts import ChartProcess
@@ -33,6 +32,8 @@ MEDIA_TYPES = {
     "json": "application/json",
     "xlsx": "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
 }
+_SHARED_PATHS = ("/reports", *(f"/reports/{{name}}.{extension}" for extension in MEDIA_TYPES))
+PATHS = (*(API + path for path in _SHARED_PATHS), *_SHARED_PATHS, "/reports/{name}.view")
 Job = dict[str, Any]
 
 
@@ -53,14 +54,8 @@ class Reports:
         self._turn = asyncio.Lock()  # a chart then waits for one slice, however many reports are running
         self._tasks = set[asyncio.Task[Step]]()
 
-    def routes(self) -> list[Route]:
-        """The list, and a report in each format."""
-        paths = ["/reports", *(f"/reports/{{name}}.{extension}" for extension in MEDIA_TYPES)]
-        return [
-            Route(path, self._respond) for path in (*paths, *(API + path for path in paths), "/reports/{name}.view")
-        ]
-
-    async def _respond(self, http: Request) -> Response:
+    async def respond(self, http: Request) -> Response:
+        """Serve any of `PATHS`."""
         try:
             return await self._response(http)
         except Error as error:
