@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from support.cli import SLEEPER, Site, site
 from support.disks import mounted
 from support.ports import free_port
-from support.processes import end, end_tree, with_environment
+from support.processes import end, end_subreaper, with_environment
 
 
 @contextmanager
@@ -45,5 +45,5 @@ def machines(
 
 def power_off(machine: Site) -> None:
     """Kill all processes of a node, including its units."""
-    end_tree(machine.pid("boot"))
+    end_subreaper(machine.pid("boot"))
     end(with_environment("HEADWORKS_HOME", str(machine.home)))

@@ -9,7 +9,7 @@ import os
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import psutil
 
@@ -32,6 +32,21 @@ def end_tree(pid: int) -> None:
     except psutil.NoSuchProcess:
         return
     end(tree)
+
+
+def end_subreaper(pid: int) -> None:
+    """Like `end_tree`, but also kill the descendants that are forked meanwhile.
+
+    The root is suspended and killed last, so it starts nothing and still inherits the orphans.
+    """
+    with suppress(psutil.NoSuchProcess):
+        root = psutil.Process(pid)
+        root.suspend()
+        try:
+            while descendants := list(filter(_runs, root.children(recursive=True))):
+                end(descendants)
+        finally:
+            end([root])
 
 
 def end(processes: Sequence[psutil.Process]) -> None:
