@@ -154,6 +154,7 @@ def test_the_alarms_of_an_edge_node_are_handled_on_any_server() -> None:
         wait_for(lambda: notified().count("p02") == 2, "the expiry")
         settle(a.home, b.home)
         assert notified().count("p02") == 2
+        assert (SOLVED, "rule:hot:p00@box") not in hook.alerts()
 
 
 @pytest.mark.slow

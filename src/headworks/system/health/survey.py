@@ -153,6 +153,7 @@ class ConditionSurvey:
         registry.set("bound services", nodes.binding_conditions(context.nodes, state))
         destinations = frozenset(destination_ids(state.spec.alerts) if state.spec is not None else ())
         registry.set("other nodes", nodes.reported_conditions(context.nodes, destinations), limit=SUBJECTS_MAX)
+        context.controller.first_survey_done.set()
         return snapshot
 
     def next_update_s(self) -> float | None:

@@ -58,6 +58,7 @@ class Controller:
         self.turns_done = 0  # see `next_turn`
         self.applying = asyncio.Lock()  # serializes configuration changes and deployments
         self.first_turn_done = asyncio.Event()  # from then on the state reflects what boot has reported
+        self.first_survey_done = asyncio.Event()  # from then on `conditions` covers the units and rules
         self.stuck = asyncio.Event()  # set while a failing commit is being retried, as on a full disk
         self.on_commit: list[Callable[[State, set[str]], None]] = []  # called with the state and its changed keys
         self._clock, self._state_store = clock, state_store

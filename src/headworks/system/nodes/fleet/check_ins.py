@@ -88,6 +88,8 @@ class CheckIns:
         await asyncio.gather(self._send(stage_targets), *(() if self._node.edge else (self.mirror.follow(),)))
 
     async def _send(self, stage_targets: Callable[[], StageTargets]) -> None:
+        """Servers resolve the alerts that a check-in omits, so the first one waits for the conditions."""
+        await self._node.controller.first_survey_done.wait()
         sent_at, sent_backlog, sent_summary = -inf, None, None
         while True:
             state = self._node.controller.state
