@@ -19,7 +19,7 @@ from headworks.extras import install_command, is_installed
 from headworks.home import Layout
 from headworks.model.reports import ReportSpec
 from headworks.native.programs import lower_priority
-from headworks.operations.applied_spec import applied_spec
+from headworks.operations.applied_spec import applied_spec, report_named
 from headworks.roles import check_topic, is_internal_topic
 
 SLICE_S = 0.5
@@ -87,7 +87,7 @@ class ReportJobs:
             request = msgspec.convert(job.request, ranges.ReportRequest)
         except msgspec.ValidationError as error:
             raise Refused(f"cannot compute the report: {error}", hint="use from, until, last and per") from error
-        report = running.report_named(applied_spec(self._client), request.name)
+        report = report_named(applied_spec(self._client), request.name)
         if not job.is_admin:
             check_topic(report.topic)
         computed = yield from running.run_request(self._client, request)
