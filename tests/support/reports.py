@@ -110,6 +110,8 @@ def reference_cell(spec, readings, period, gaps):
 def counter_shares(spec, readings, period):
     shares, guesses = [], set()
     for start, end, increase, guess in counter_steps(readings, spec.resets, spec.rollover, spec.max_rate, spec.hold_ms):
+        if overlap(start, end, period):
+            guesses |= {guess} - {""}
         if not spec.hold_s or spec.resets or start == end:
             if (max(start, end - 1) if spec.hold_s else end) not in period:
                 continue
@@ -131,33 +133,40 @@ def counter_steps(readings, resets, rollover, max_rate, hold_ms):
     def is_possible(rise, ms):
         return rise >= 0 and (max_rate is None or rise <= max(ms, 1000) / 1000 * max_rate)
 
-    steps, levels, rises = [], [], []
+    steps, levels, rises, recovered = [], [], [], set()
     t0, v0 = readings[0] if readings else (0, 0)
     for (t, v), (t_next, v_next) in pairwise([*readings[1:], (math.inf, 0)]):
         levels = [level for level in levels if t - level[0] <= 7 * DAY][-32:]
         if not resets and v > v_next >= v0 > 0 and t_next - t <= 7 * DAY:
             steps.append((t, t, 0, "glitch"))
             continue
-        rise, guess = v - v0, ""
+        rise, guess, is_doubtful = v - v0, "", False
         for number, (_, old_t, old, size, count, pace) in enumerate(levels):
             returns = v0 < old <= v if size < 0 else v < v0
-            is_declared = resets and is_possible(rise, t - t0) and -size >= old / 10
-            is_declared &= not (rise > 10 * pace > 0 and t - t0 <= hold_ms)
-            if returns and not is_declared and abs(rise) > abs(size) / 2 and is_possible(v - old, t - old_t):
-                del steps[count:], levels[number:]
-                t0, rise, guess = old_t, v - old, "glitch"
-                break
+            if not returns or count in recovered or abs(rise) <= abs(size) / 2 or not is_possible(v - old, t - old_t):
+                continue
+            if resets and is_possible(rise, t - t0) and -size >= old / 10:
+                leap = rise / pace if pace and t - t0 <= hold_ms else 0
+                is_doubtful |= leap > 2
+                if leap <= 10:
+                    continue
+            recovered = {earlier for earlier in recovered if earlier < count}
+            del steps[count:], levels[number:]
+            t0, rise, guess = old_t, v - old, "glitch"
+            break
         else:
             wrapped = rise + (rollover or 0)
             if is_possible(rise, t - t0):
                 rises.append((t, rise))
-                guess = "jump" if rise > max(v0, 1) and not (resets or rollover or max_rate) else ""
+                is_doubtful |= rise > max(v0, 1) and not (resets or rollover or max_rate)
+                guess = "jump" if is_doubtful else ""
             elif (
                 rollover and rise < 0 and is_possible(wrapped, t - t0) and wrapped < rollover / (2 if max_rate else 10)
             ):
                 rise = wrapped
             else:
                 pace = max([0, *(size for at, size in rises if at // DAY >= t // DAY - 7)])
+                recovered |= {count for _, _, old, size, count, _ in levels if size < 0 and v0 >= old + size / 2}
                 levels.append((t, t0, v0, rise, len(steps), pace))
                 is_reset = rise < 0 and (-rise >= v0 / 10 if resets else v <= v0 / 10) and is_possible(v, t - t0)
                 rise, guess = (v, "" if resets else "reset") if is_reset else (0, "jump")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
+from itertools import pairwise, product
 
 import pytest
 
@@ -52,6 +52,8 @@ def columns(history, report, start, end, *names, **options):
         ([5000, 5001, 0, 1, 5004, 5005], 5, {}),
         ([5000, 5001, 0, 1, 5004, 5005], 5, {"resets": True}),
         ([296, 298, 300, 0, 301, 303, 0, 2], 9, {"resets": True}),
+        ([958, *range(0, 956, 2), 0, 958, 0, 2], 960, {"resets": True}),
+        ([958, *range(0, 956, 2), 0, 958, 0, 2], 960, {}),
         ([50000, 50010, 50020, 4, 14, 24], 44, {"rollover": 65536}),
         ([65530, 4], 10, {"rollover": 65536}),
         ([5000, 5002, 5001, 5003], 3, {}),
@@ -193,6 +195,18 @@ def test_a_guess_is_noted_with_its_device_and_time(history):
     assert result.warnings == ["a counter needed a guess in 1 of 1 row"]
 
 
+def test_a_doubt_about_a_declared_reset_is_noted_in_every_period_that_it_affects(history):
+    series = {"a": [8, 10, 12, 0, 0, 18, 20], "b": [296, 298, 300, 0, 0, 306, 308]}
+    history.load(*(reading(MARCH_2 + hour * HOUR, key, v=v) for key in series for hour, v in enumerate(series[key])))
+    report = report_of(measure("increase", hold_s=7200, resets=True), per="hour")
+    cells = columns(history, report, "2026-03-02 02:00", "2026-03-02 05:00", "increase", "notes")
+    assert [(increase, notes.partition(" ")[0]) for increase, notes in cells] == [
+        *[(0, ""), (0, "glitch")] * 2,
+        (18, "jump"),
+        (6, "glitch"),
+    ]
+
+
 def test_sql_transforms_the_cells_and_keeps_their_rating(history):
     history.load(reading(MARCH_2 + 12 * HOUR, v=2))
     sql = "select time::date as day, key, 0.5 * integral as cost, coverage from cells;"
@@ -271,3 +285,17 @@ def test_a_request_selects_whole_periods(settings, options, start, end):
     span = requested_span(ReportRequest("r", **options), report, calendar, local("2026-04-01 07:00") / 1000)
     starts = period_starts(report.per, span, calendar)
     assert (starts[0], starts[-1]) == (local(start), local(end))
+
+
+@pytest.mark.parametrize("settings", [{"resets": True}, {}])
+def test_a_brief_zero_at_any_time_of_a_shift_is_right_or_noted(settings):
+    shift = list(range(0, 80, 2))
+    for at, length in product(range(2, len(shift) - 3), (1, 2)):
+        steps = []
+        counter = Counter(measure("increase", **settings), steps.append)
+        for minute, value in enumerate([*shift, *shift[:at], *[0] * length, *shift[at + length :], *shift]):
+            counter.add(Reading(minute * MINUTE, value), None)
+        counter.finish()
+        error = sum(step.increase for step in steps) - 3 * shift[-1]
+        is_noted = any(step.guess == "jump" and step.end_ms == (len(shift) + at + length) * MINUTE for step in steps)
+        assert error == 0 or (is_noted and 0 < error <= 20), (at, length)

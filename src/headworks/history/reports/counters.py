@@ -7,7 +7,7 @@ abruptly to an earlier level, everything in between was a glitch. The steps sinc
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Generic, Literal, NamedTuple, TypeVar
 
@@ -15,7 +15,8 @@ from headworks.history.files.file_names import DAY_MS
 from headworks.model.reports import MeasureSpec
 
 EXCURSION_MS_MAX = 7 * DAY_MS
-PACE_DAYS, LEAP_FACTOR = 7, 10  # a leap is this much larger than any step of these earlier UTC days
+PACE_DAYS = 7  # the pace is the largest step of these earlier UTC days
+DOUBT_FACTOR, LEAP_FACTOR = 2, 10  # of the pace; a return after a declared reset is then noted, or cancels it
 EXCURSIONS_MAX = 32  # that can still be cancelled
 ELAPSED_MS_MIN = 1000  # readings that arrive together may have nearly the same timestamp
 ROUNDING = 1e-9  # a bound on the relative error of a difference
@@ -52,13 +53,14 @@ class Rise(NamedTuple):
 class _Excursion(Generic[Owner]):
     """The counter left its level `before` by `size`, with its reading at `since_ms`.
 
-    After a declared reset, only a step above `leap` can be a return. Otherwise `leap` is None.
+    `pace` is set if that was a declared reset. After a gradual recovery, the excursion `is_final`.
     """
 
     before: Reading
     since_ms: int
     size: float
-    leap: float | None
+    pace: float | None
+    is_final: bool = False
     steps: list[Step[Owner]] = field(default_factory=list)
 
 
@@ -113,7 +115,7 @@ class Counter(Generic[Owner]):
         last, largest_step = rise.last.value, rise.largest_step + abs(rise.last.value) * ROUNDING
         if not self._measure.resets and following is not None and last - largest_step <= following.value < last:
             return True
-        falls = (fall for fall in self._excursions if largest_step > (fall.leap or 0))
+        falls = (fall for fall in self._excursions if largest_step > DOUBT_FACTOR * (fall.pace or 0))
         return any(first.value < fall.before.value <= last and largest_step > -fall.size / 2 > 0 for fall in falls)
 
     def _step(self, reading: Reading, following: Reading | None, owner: Owner) -> None:
@@ -124,20 +126,21 @@ class Counter(Generic[Owner]):
             self._keep(Step(reading.time_ms, reading.time_ms, 0.0, "glitch", owner))
             return
         change, elapsed_ms = reading.value - before.value, reading.time_ms - before.time_ms
-        if (number := self._cancelled_excursion(before, reading)) is not None:
+        if (number := next(self._returns(before, reading, LEAP_FACTOR), None)) is not None:
             level = self._excursions[number].before
             del self._excursions[number:]
             self._record(level, reading, reading.value - level.value, "glitch", owner)
         elif self._is_plausible(change, elapsed_ms):
             self._note_pace(reading.time_ms, change)
-            is_doubtful = change > max(before.value, 1) and not (measure.resets or measure.rollover or measure.max_rate)
-            self._record(before, reading, change, "jump" if is_doubtful else "", owner)
+            self._record(before, reading, change, "jump" if self._is_doubtful(before, reading) else "", owner)
         elif self._has_wrapped(change, elapsed_ms):
             self._record(before, reading, change + (measure.rollover or 0), "", owner)
         else:
             is_low = -change >= before.value / 10 if measure.resets else reading.value <= before.value / 10
-            leap = self._leap(reading.time_ms) if measure.resets and is_low else None
-            self._excursions.append(_Excursion(before, reading.time_ms, change, leap))
+            pace = self._pace(reading.time_ms) if measure.resets and is_low else None
+            for earlier in self._excursions:
+                earlier.is_final |= earlier.size < 0 and before.value >= earlier.before.value + earlier.size / 2
+            self._excursions.append(_Excursion(before, reading.time_ms, change, pace))
             if change < 0 and is_low and self._is_plausible(reading.value, elapsed_ms):
                 self._record(before, reading, reading.value, "" if measure.resets else "reset", owner)
             else:
@@ -148,31 +151,40 @@ class Counter(Generic[Owner]):
             return False
         return reading.value > following.value >= before.value > 0
 
-    def _cancelled_excursion(self, before: Reading, reading: Reading) -> int | None:
-        """The oldest excursion from which a reading returns abruptly."""
+    def _returns(self, before: Reading, reading: Reading, factor: float) -> Iterator[int]:
+        """The excursions from which a reading returns abruptly, oldest first.
+
+        A scale adds a batch in one step. So after a declared reset, the step must exceed the pace by `factor`.
+        """
         change, elapsed_ms = reading.value - before.value, reading.time_ms - before.time_ms
         for number, excursion in enumerate(self._excursions):
             level, size = excursion.before, excursion.size
-            if excursion.leap is not None and self._is_plausible(change, elapsed_ms):
-                is_leap = change > excursion.leap and elapsed_ms <= self._measure.hold_ms
+            if excursion.pace is not None and self._is_plausible(change, elapsed_ms):
+                is_leap = change > factor * excursion.pace and elapsed_ms <= self._measure.hold_ms
                 if not is_leap:
                     continue
             returns = before.value < level.value <= reading.value if size < 0 else change < 0
             continues = self._is_plausible(reading.value - level.value, reading.time_ms - level.time_ms)
-            if returns and continues and abs(change) > abs(size) / 2:
-                return number
-        return None
+            if returns and continues and abs(change) > abs(size) / 2 and not excursion.is_final:
+                yield number
+
+    def _is_doubtful(self, before: Reading, reading: Reading) -> bool:
+        """Whether a rise that is counted needs a note."""
+        measure = self._measure
+        if measure.resets:
+            return next(self._returns(before, reading, DOUBT_FACTOR), None) is not None
+        return reading.value - before.value > max(before.value, 1) and not (measure.rollover or measure.max_rate)
 
     def _note_pace(self, time_ms: int, step: float) -> None:
         if self._measure.resets:
             day = time_ms // DAY_MS
             self._largest_steps[day] = max(step, self._largest_steps.get(day, 0.0))
 
-    def _leap(self, time_ms: int) -> float:
-        """A scale adds a batch in one step. A slow counter that regains its level in one step was not reset."""
+    def _pace(self, time_ms: int) -> float:
+        """Infinite if it is unknown."""
         first_day = time_ms // DAY_MS - PACE_DAYS
         self._largest_steps = {day: step for day, step in self._largest_steps.items() if day >= first_day}
-        return LEAP_FACTOR * max(self._largest_steps.values(), default=0.0) or math.inf
+        return max(self._largest_steps.values(), default=0.0) or math.inf
 
     def _is_plausible(self, increase: float, elapsed_ms: int) -> bool:
         max_rate = self._measure.max_rate

@@ -205,10 +205,11 @@ class CounterSeries(Series):
         is_estimate = follows_outage and increase > 0 and self._spans_cells(start_ms, booked_ms)
         for cell, share in cells.items():
             totals.add(cell, share)
-            if guess:
-                totals.note(cell, guess, key, end_ms)
             if is_estimate:
                 totals.note(cell, "estimated", key, end_ms)
+        if guess:  # it also concerns the cells to which it has left no increase
+            for cell in {*cells, *(grid.cell_of[slot] for slot, _ in parts)}:
+                totals.note(cell, guess, key, end_ms)
 
     def _shares(self, step: Step[_Arrival], parts: Sequence[tuple[int, int]]) -> dict[int, float]:
         """Divide an increase by time. A whole number stays whole, and the shares add up to it exactly."""
