@@ -12,12 +12,12 @@ from xml.etree import ElementTree
 import pytest
 from aiosmtpd.controller import Controller
 
-from headworks.cli.remote.policy import check_topic
 from headworks.client import Client
 from headworks.errors import Denied
 from headworks.operations.query import engine
 from headworks.operations.query.scan import Scan
 from headworks.operations.query.tables import TableCatalog
+from headworks.roles import check_topic
 from support.cli import site
 from support.ports import free_port
 from support.waiting import wait_for
