@@ -10,6 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from headworks.client import Client
+from headworks.errors import Unavailable
+from headworks.operations.listener import Listener
+from headworks.operations.releases import deployment
+from headworks.operations.releases.preparation import Source
 from support.cli import Done, Site, site
 from support.ports import free_port
 from support.waiting import wait_for
@@ -77,6 +82,24 @@ def test_runs_never_overlap_while_a_child_exits_slowly_and_the_platform_is_kille
         assert done.result().code == 6, done.result()
     lines = [line for line in journal.read_text().splitlines() if line != "asked"]
     assert lines == ["begin 1", "end 1", "begin 2", "end 2", "begin 1"]
+
+
+class LosesResponses(Client):
+    def exchange(self, method, target, *arguments, **options):
+        response = super().exchange(method, target, *arguments, **options)
+        if method == "POST" and target.endswith("/releases"):
+            raise Unavailable("cannot get a response: connection lost")
+        return response
+
+
+@pytest.mark.slow
+def test_a_deployment_is_followed_after_its_response_is_lost(here: Site) -> None:
+    deploy(here, "lost", "1").good()
+    file = here.root / "lost/app.yaml"
+    file.write_text(file.read_text().replace('"1"', '"2"'))
+    result = deployment.deploy(Listener(print), LosesResponses(here.home), Source(file.parent, "lost"))
+    assert (result["exit_code"], result["release"], result["number"]) == (0, "2", 2)
+    assert (here.root / "lost.txt").read_text().splitlines() == ["begin 1", "end 1", "begin 2"]
 
 
 @pytest.mark.slow

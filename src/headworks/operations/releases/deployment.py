@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import cache, partial
 from itertools import product
 from pathlib import Path
+from typing import cast
 
 import msgspec
 
@@ -20,7 +21,7 @@ from headworks.client import CHANGE_S, Answer, Client
 from headworks.client.find_home import shown_name
 from headworks.client.grant import as_platform
 from headworks.client.responses import Apps, InventoryList, NodeList, Releases, ReleaseShape, Upgrade
-from headworks.client.waiting import retry_unavailable
+from headworks.client.waiting import NOT_COMMITTED, retry_unavailable
 from headworks.config.deployed_app import PlatformContext
 from headworks.config.reading.diagnostics import errors_of
 from headworks.config.reading.regular_files import read_regular_file
@@ -37,6 +38,7 @@ from headworks.host.releases.shared_sources import is_kept, kept_source, pins_fi
 from headworks.host.releases.signatures import checked_archive
 from headworks.model.changes import SettingChange
 from headworks.model.placement import Node
+from headworks.model.releases import Release
 from headworks.model.routes import public_urls
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.nodes.identity import load
@@ -127,9 +129,7 @@ def announce(listener: Listener, client: Client, complete: CompleteRelease, reso
     try:
         check_supported(client, release.spec)
         _adopt_shared(listener, client, complete)
-        response = client.fetch(
-            Upgrade, "POST", f"/v1/apps/{release.app}/{resource}", msgspec.to_builtins(release), timeout_s=CHANGE_S
-        )
+        response = _register(client, release, resource)
     except Error as error:
         may_be_known = isinstance(error, Unavailable) and "unsent" not in error.detail
         if complete.folder is not None:
@@ -139,6 +139,34 @@ def announce(listener: Listener, client: Client, complete: CompleteRelease, reso
         complete.folder.complete()
     _report_settings(listener, response)
     return response
+
+
+def _register(client: Client, release: Release, resource: str) -> Upgrade:
+    """The system process may exit after it has stored the release. Its successor then continues the rollout."""
+    sent_at = time.time()
+    try:
+        body = msgspec.to_builtins(release)
+        return client.fetch(Upgrade, "POST", f"/v1/apps/{release.app}/{resource}", body, timeout_s=CHANGE_S)
+    except Unavailable as error:
+        if "unsent" not in error.detail and error.code != NOT_COMMITTED:
+            with suppress(Error):
+                if started := _started_rollout(client, release, sent_at):
+                    return started
+        raise
+
+
+def _started_rollout(client: Client, release: Release, sent_at: float) -> Upgrade | None:
+    """Reconstruct the lost response, without its plan, if the release has been stored since `sent_at`."""
+    releases = releases_of(client, release.app)
+    stored = next((entry for entry in releases if entry["at"] >= sent_at and entry["digest"] == release.digest), None)
+    if stored is None:
+        return None
+    for request in reversed(client.requests()["requests"]):
+        deployed = request["args"].get("app"), request["args"].get("release")
+        if deployed == (release.app, stored["name"]) and request["at"] >= stored["at"]:
+            identity = {"app": release.app, "to": stored["name"], "release": stored["number"]}
+            return cast(Upgrade, {**identity, "from": "", "request": request["id"]})
+    return None
 
 
 def _report_settings(listener: Listener, deployment: Upgrade) -> None:
