@@ -48,6 +48,10 @@ def has_alarm(station):
     return any(item["id"].startswith("rule:") for item in station.hw("status", "--json").json["conditions"])
 
 
+def has_condition(hub, name):
+    return any(name in item["id"] for item in hub.hw("status", "--node", "south", "--json").json["conditions"])
+
+
 def level(device):
     return next(reading["value"] for reading in device["readings"] if reading["field"] == "level")
 
@@ -70,7 +74,13 @@ def check_offline_station(hub, south):
     assert "queued" in hub.hw("secret", "ls").out
     stored = (path for path in hub.home.rglob("*") if path.is_file() and path.stat().st_size < 1 << 28)
     assert not [path for path in stored if b"only-for-south" in path.read_bytes()]
+    hub.hw("secret", "set", "obstructed", "--node", "south", "--queue", before=piped).good()
+    (south.home / "secrets/obstructed").mkdir(parents=True)
     south.hw("up", "-d").good()
+    wait_for(lambda: has_condition(hub, "queued-secret:obstructed"), "the secret that cannot be stored")
+    assert "obstructed" in hub.hw("secret", "ls").out
+    hub.hw("secret", "rm", "obstructed", "--node", "south").good()
+    wait_for(lambda: not has_condition(hub, "queued-secret:"), "the withdrawal")
     wait_for(lambda: pids(south)["report"] and "queued" not in hub.hw("secret", "ls").out, "the secret")
     assert (south.home / "secrets/token").read_text().strip() == "only-for-south"
 

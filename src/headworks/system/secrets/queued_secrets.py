@@ -10,9 +10,10 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from headworks.errors import Corrupt, Error, Refused, Unavailable
+from headworks.errors import Error, Unavailable
 from headworks.home import Layout
 from headworks.host.process_log import log
+from headworks.model.conditions import Condition
 from headworks.model.secrets import SEALED
 from headworks.nodes.certificates import made
 from headworks.store import CreateRev, Delete
@@ -20,7 +21,9 @@ from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat
 from headworks.system.secrets.distribution import SecretDistribution
 
+COMPONENT = "queued-secrets"
 RETRY_S = 10.0
+FAILED_RETRY_S = 60.0  # each attempt to decrypt starts a process
 
 
 async def queue_secret(context: SystemContext, node: str, name: str, value: str) -> None:
@@ -61,6 +64,7 @@ class SecretInbox:
 
     def __init__(self, context: SystemContext, distribution: SecretDistribution) -> None:
         self._nodes, self._home, self._distribution = context.nodes, Path(context.home), distribution
+        self._conditions = context.controller.conditions
 
     async def follow(self) -> None:
         """Run until cancelled."""
@@ -69,22 +73,37 @@ class SecretInbox:
     async def _turn(self) -> float | None:
         joined = self._nodes.joined
         if joined is None or not joined.sealed.values:
+            self._conditions.set(COMPONENT, [])
             return None
+        node, failures = joined.identity.name, []
         try:
             joined.members.check_holds_name()
             for name, sealed in list(joined.sealed.values.items()):
-                key, revision = f"{SEALED}/{joined.identity.name}/{name}", joined.sealed.revisions.get(name, 0)
-                await self._store(key, name, sealed)
-                await joined.cluster_store.store.txn((CreateRev(key, revision),), (Delete(key),))
+                key, revision = f"{SEALED}/{node}/{name}", joined.sealed.revisions.get(name, 0)
+                try:
+                    await self._store(key, name, sealed)
+                except (Error, OSError) as error:
+                    failures.append(_failure(node, name, error))
+                else:
+                    await joined.cluster_store.store.txn((CreateRev(key, revision),), (Delete(key),))
         except (Error, OSError) as error:
-            log(f"cannot store a queued secret: {error}; retrying")
+            log(f"cannot process the queued secrets: {error}; retrying")
             return RETRY_S
-        return None
+        self._conditions.set(COMPONENT, failures)
+        return FAILED_RETRY_S if failures else None
 
     async def _store(self, key: str, name: str, sealed: bytes) -> None:
         node_key = await asyncio.to_thread((self._home / Layout.NODE_KEY).read_text, encoding="ascii")
-        try:
-            result = await asyncio.to_thread(made, "unseal", node_key=node_key, label=key, sealed=sealed.hex())
-            await self._distribution.set_local(name, result["value"])
-        except (Corrupt, Refused) as error:
-            log(f"{error.message}; discarding the queued secret")
+        result = await asyncio.to_thread(made, "unseal", node_key=node_key, label=key, sealed=sealed.hex())
+        await self._distribution.set_local(name, result["value"])
+
+
+def _failure(node: str, name: str, error: Error | OSError) -> Condition:
+    """The value stays queued, so the condition lasts until the value is stored, replaced or withdrawn."""
+    cause = error.message if isinstance(error, Error) else error.strerror
+    return Condition(
+        f"queued-secret:{name}",
+        f"the secret {name} that was queued for {node} cannot be stored: {cause}",
+        f"run `hw secret set {name} --node {node}` again, or withdraw it with `hw secret rm {name} --node {node}`",
+        "hw secret ls",
+    )
