@@ -112,7 +112,8 @@ def record_progress(draft: Draft, decision: a.NoteProgress, now: Now) -> None:
 def _warning(rollout: Rollout, release: Release) -> str:
     """The problems that did not fail an upgrade."""
     blocked = ", ".join(sorted(name for name, unit in release.spec.units.items() if unit.awaits_secret))
-    of_secrets = blocked and f"{blocked} cannot start until a missing secret is set; see `hw secret ls`"
+    fix = "find it with `hw secret ls`, and run `hw secret set NAME --node NODE`"
+    of_secrets = blocked and f"{blocked} cannot start until a missing secret is set; {fix}"
     return "; ".join(filter(None, (rollout.sources.text if rollout.sources else "", of_secrets)))
 
 

@@ -77,7 +77,7 @@ class UserFiles:
                 except PermissionError as error:
                     self._unreadable(name, error)
             if _is_data(root):
-                for feature in sorted({feature for _, status in entries for feature in _unsaved_features(status)}):
+                for feature in sorted({feature for entry in entries for feature in _unsaved_features(*entry)}):
                     self._report.omit(f"{feature} in {root}", _RESTORE_EFFECTS[feature], expected=True)
             if _is_data(root) and _is_root(root) and self._changed_at >= instant_at:
                 self._report.saved_at[root] = listed_at
@@ -186,8 +186,9 @@ class UserFiles:
             self._report.omit(name, f"symlink to {target}; only the link is saved", expected=not _is_data(name))
 
 
-def _unsaved_features(status: os.stat_result) -> Iterator[str]:
-    if stat.S_ISREG(status.st_mode) and status.st_nlink > 1:
+def _unsaved_features(name: str, status: os.stat_result) -> Iterator[str]:
+    """Corrections link Parquet files. Those never change, so separate copies are equivalent."""
+    if stat.S_ISREG(status.st_mode) and status.st_nlink > 1 and not name.endswith(".parquet"):
         yield "hard links"
     if status.st_mode & (stat.S_ISUID | stat.S_ISGID):
         yield "setuid and setgid bits"

@@ -197,8 +197,8 @@ class ClaimedTarget:
             self._route.report(
                 f"{source} was restored or cloned, and an upstream stage may repeat up to {count:,} records that were "
                 f"already delivered, or more if the original still runs; when the stages have caught up, remove the "
-                f"duplicates from {self._route.target.shown} (`hw stage replay` does not remove them), or replace "
-                "that period with `hw stage recompute`, which also corrects counters and totals"
+                f"duplicates from {self._route.target.shown} (in an archive, with `hw topic correct --deduplicate`), "
+                "or replace that period with `hw stage recompute`, which also corrects counters and totals"
             )
         elif choice.fork_at is None and writer.topic.copied:
             self._route.report(
