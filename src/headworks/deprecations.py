@@ -41,6 +41,8 @@ COMMANDS = {
     "hw stage acknowledge": Replaced("hw stage ack", "0.3.0"),
     "hw topic acknowledge": Replaced("hw topic ack", "0.3.0"),
     "hw topic mend": Replaced("hw topic repair", "0.3.0"),
+    "hw archive": Replaced("hw rotate-events", "0.5.0"),
+    "hw keep archive": Replaced("hw keep events", "0.5.0"),
 }
 # These keep their own definition, because the replacement has other arguments or effects. They are only hidden.
 SUPERSEDED_COMMANDS = {"hw console token": Replaced("hw access add NAME --role ROLE --token", "0.4.0")}

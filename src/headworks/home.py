@@ -49,7 +49,7 @@ class Layout:
     STAGE_WORKERS = "runtime/workers"  # a socket for each process that stages share
     SEEN_FILES = "runtime/files"  # the files that have already triggered a task, once there are many
     RUN_RECORDS = "runtime/records"  # the input records of each running task
-    ARCHIVES = "runtime/backup/system"  # `TIME` for each run of `hw archive`
+    ARCHIVES = "runtime/backup/system"  # `TIME` for each run of `hw rotate-events`
     SESSION_ARCHIVES = "runtime/backup/sessions"  # `ID/NAME` for the variables that a session has archived
     VIEWS = "runtime/metadata"  # the source topic and offset of each table of a process
     SESSION_HISTORY = "runtime/session-history"  # the command history of sessions

@@ -120,7 +120,7 @@ COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
         "restore": ("restore", "Restore a platform from a backup file or a recovery kit."),
         "disk": ("disk", "Show the platform's disk usage."),
         "keep": ("disk", "Protect releases, runs, event logs or backups from cleanup."),
-        "archive": ("history", "Rotate the log of events and requests, or restore an old one."),
+        "rotate-events": ("history", "Rotate the log of events and requests, or restore an old one."),
         "install-service": ("install_service", "Install a service that starts the platform at boot."),
         "self-update": ("self_update", "Update Headworks itself while units keep running."),
         "versions": ("apps", "Show the versions of Headworks, apps and plugins."),

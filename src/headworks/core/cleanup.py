@@ -27,7 +27,7 @@ class Removable(Struct, frozen=True):
     """An item that can be deleted as a whole.
 
     An `archive` was deployed from the `deploy` directory, `output` belongs to a unit that is no longer configured, and
-    `history` was written by `hw archive`.
+    `history` was written by `hw rotate-events`.
     """
 
     kind: Kind

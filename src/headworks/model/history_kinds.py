@@ -116,7 +116,7 @@ PLATFORM_EVENTS = {
         "`lost_runs` in `data` counts the interrupted runs, whose last output may be missing."
     ),
     "ShutdownBegan": "An orderly shutdown of all units started.",
-    "RecordsArchived": "Old events and completed requests were rotated out. Undo with `hw archive --restore NAME`.",
+    "RecordsArchived": "Old events and completed requests were rotated out. Undo with `hw rotate-events --restore`.",
     "BootLost": (
         "The boot process is not responding. Units keep running, but cannot be started or stopped. Run `hw up`. The "
         "new boot process adopts the running units."

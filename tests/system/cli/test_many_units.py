@@ -31,7 +31,7 @@ READING = (
 CHANGING = (
     "hold --all", "unhold --all", "pause --all", "resume --all", "stop --all", "start --all", "restart --all",
     "reload --all", "run report", "keep run report#1", "backfill report 2020-01-01 2020-01-03", "cancel report",
-    "send web hello", "exec web -- true", "archive",
+    "send web hello", "exec web -- true", "rotate-events",
 )  # fmt: skip
 DATA = (
     "topic produce readings 7", "topic ls", "topic lag", "stage try copy", "values set level 7", "values ls",

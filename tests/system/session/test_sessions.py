@@ -280,7 +280,7 @@ def test_history_and_requests_are_archived_and_restored(here: Site) -> None:
     assert here.hw("requests", "--all", "-o", "name").out.split() == before
     assert here.hw("events", "-n", "1000", "--json").json["events"][:-1] == events
     wrong = here.hw("archive", "--restore", name)
-    assert wrong.code == 4 and "no such archive" in wrong.err
+    assert wrong.code == 4 and "no such rotated log" in wrong.err
 
 
 @pytest.mark.slow

@@ -87,13 +87,13 @@ def keep_run(cli: CliContext, run: str, undo: bool) -> None:
 
 
 @declare(role="admin", recorded="by_api")
-@keep.command("archive")
+@keep.command("events")
 @click.argument("name")
 @undo
 @output_options
 @click.pass_obj
-def keep_archive(cli: CliContext, name: str, undo: bool) -> None:
-    """Protect an event log rotated by `hw archive`."""
+def keep_events(cli: CliContext, name: str, undo: bool) -> None:
+    """Protect an event log rotated by `hw rotate-events`."""
     _mark(cli, "archive", name, undo=undo)
 
 

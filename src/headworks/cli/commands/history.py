@@ -309,21 +309,21 @@ def _outcome(request: Request, display: Display) -> str:
 
 
 @declare(role="admin", recorded="by_api")
-@click.command()
+@click.command("rotate-events")
 @click.option("--list", "only_list", is_flag=True, help="List the rotated logs.")
 @click.option("--restore", metavar="NAME", help="Restore this rotated log.")
 @output_options
 @click.pass_obj
-def archive(cli: CliContext, only_list: bool, restore: str | None) -> None:
+def rotate_events(cli: CliContext, only_list: bool, restore: str | None) -> None:
     """Rotate the log of events and requests, or restore an old one.
 
     Moves all events and completed requests to `runtime/backup` in the platform's home, where you can copy or delete
-    them. For the Parquet archive of a topic, see `hw topic history`.
+    them.
     """
     body = {} if restore is None else {"restore": restore}
     response = cli.client().fetch(Archives, "GET" if only_list else "POST", "/v1/archives", None if only_list else body)
     if response["done"] is not None:
-        cli.message(f"restored {response['done']}" if restore else f"archived as {response['done']}")
+        cli.message(f"restored {response['done']}" if restore else f"rotated as {response['done']}")
     cli.show(response, archive_table, lambda data: data["archives"])
 
 

@@ -114,7 +114,7 @@ def archived(draft: Draft, event: RecordsArchived, now: Now) -> None:
         del draft.requests[old]
         draft.writes.add(request_key(old))
     text = (
-        f"{event.by} rotated out the events and {len(closed)} requests; restore them with `hw archive --restore "
+        f"{event.by} rotated out the events and {len(closed)} requests; restore them with `hw rotate-events --restore "
         f"{event.name}`"
     )
     record_event(draft, "RecordsArchived", "platform", now, text, name=event.name)

@@ -23,14 +23,14 @@ from headworks.system.cleanup.release_retention import ReleaseRetention
 from headworks.system.processes.dropped_archives import deployed_archives
 
 FORGET_S = 30.0  # generous, because processing other output takes priority
-KEPT_ARCHIVE = "keep"  # marker file that protects a directory written by `hw archive`
+KEPT_ARCHIVE = "keep"  # marker file that protects a directory written by `hw rotate-events`
 
 
 def removable(home: Path, state: State, sizes: Mapping[str, int], retention: ReleaseRetention) -> Iterator[Removable]:
     """Yield the current candidates. `sizes` holds the bytes used by each part of the home."""
     for archive in deployed_archives(home / Layout.APPS):
         at = archive.changed_ns / 1e9
-        yield Removable("archive", f"the archive {archive.path.name}", str(archive.path), archive.size_bytes, at)
+        yield Removable("archive", f"the rotated log {archive.path.name}", str(archive.path), archive.size_bytes, at)
     for name in instances(home):
         directory = directory_of(home, name)
         if name not in state.instances and not kept_runs(directory):

@@ -1,4 +1,4 @@
-"""Archives of the history and the closed requests of the system process, for `hw archive`.
+"""Archives of the history and the closed requests of the system process, for `hw rotate-events`.
 
 Their journals are moved to `runtime/backup/system/<name>`, and can be restored from there.
 """
@@ -62,7 +62,7 @@ async def archive(context: ApiContext, http: Http) -> Archives:
 async def _restore(context: ApiContext, name: str) -> str:
     directory, system = _directory(context), Path(context.home) / Layout.SYSTEM_FOLDER
     if not _NAME.fullmatch(name) or not (directory / name).is_dir():
-        raise NotFound(f"cannot restore {name!r}: no such archive", hint="list archives with `hw archive --list`")
+        raise NotFound(f"cannot restore {name!r}: no such rotated log", hint="list them with `hw rotate-events --list`")
     for journal in ARCHIVED:
         await asyncio.to_thread(restore_segments, directory / name / journal, system / journal)
     (directory / name / KEPT_ARCHIVE).unlink(missing_ok=True)

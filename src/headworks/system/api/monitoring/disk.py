@@ -170,7 +170,7 @@ def _mark_run(context: ApiContext, body: Mark) -> KeptItem:
 def _mark_archive(home: Path, body: Mark) -> KeptItem:
     directory = home / Layout.ARCHIVES / body.name
     if not body.name.isdecimal() or not directory.is_dir():
-        raise NotFound(f"cannot find the rotated log {body.name!r}", hint="list them with `hw archive --list`")
+        raise NotFound(f"cannot find the rotated log {body.name!r}", hint="list them with `hw rotate-events --list`")
     if body.keep:
         files.replace(directory / KEPT_ARCHIVE, b"", durable=True)
     else:

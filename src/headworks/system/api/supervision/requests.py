@@ -166,7 +166,7 @@ async def _from_journals(context: ApiContext, id: str) -> Any:
     """Look up a request that is no longer in the state, or one to a session."""
     stored = await asyncio.to_thread(_find, Path(context.home), id)
     if stored is None:
-        hint = "list requests with `hw requests --all`; older ones may be in a rotated log (`hw archive --list`)"
+        hint = "list requests with `hw requests --all`; older ones may be in a rotated log (`hw rotate-events --list`)"
         raise NotFound(f"cannot find the request {id!r}", hint=hint, code="no_such_request")
     return stored
 
