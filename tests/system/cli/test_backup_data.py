@@ -210,6 +210,14 @@ stages:
 
 
 @pytest.mark.slow
+def test_a_backup_warns_of_an_archive_that_it_lacks(tmp_path: Path) -> None:
+    with site() as here:
+        (here.folder / "archive").mkdir()
+        here.up('topics: {meters: {}}\nstages: {archive: {from: meters, to: "parquet:archive/"}}')
+        warning = f"warning: the backup lacks the data in {(here.folder / 'archive').resolve()}"
+        assert warning in here.hw("backup", str(tmp_path)).good().err
+
+
 def test_only_active_releases_keep_their_virtualenv(tmp_path: Path) -> None:
     with site() as here:
         here.up()

@@ -167,3 +167,9 @@ def test_hard_links_setgid_bits_and_fifos_are_expected_omissions(home: Path) -> 
     (home / DATA).chmod(0o2770)
     features = ("hard links", "setuid and setgid bits", "FIFOs")
     assert omissions(round_trip(home)) == {f"{feature} in {DATA}": True for feature in features}
+
+
+def test_the_hard_links_of_an_import_are_not_reported(home: Path) -> None:
+    (home / DATA / "day.parquet").write_text("content")
+    os.link(home / DATA / "day.parquet", home / DATA / "2026-03-02.added-000000001")
+    assert omissions(round_trip(home)) == {}

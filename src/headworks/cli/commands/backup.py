@@ -288,12 +288,17 @@ def _state(cut: Answer) -> str:
 
 def print_gaps(cli: CliContext, response: Answer) -> None:
     """List the data that a backup lacks, or holds as of another time."""
+    from headworks.operations.backup.report import UNSAVED_TARGET
+
     for expected, label, colour in ((True, "skipped", ""), (False, "not saved", "red")):
         omissions = [omission for omission in response["omitted"] if omission["expected"] is expected]
         _print_list(cli, [f"{label}: {omission['name']} ({omission['reason']})" for omission in omissions], colour)
     _print_list(cli, [f"changed during the copy: {name}" for name in response["changed"]], "red")
     later = [(name, max(0.0, at - response["at"])) for name, at in response["saved_at"].items()]
     _print_list(cli, [f"saved {delay_s:.1f} s after the rest: {name}" for name, delay_s in later], "yellow")
+    targets = [omission["name"] for omission in response["omitted"] if omission["reason"].endswith(UNSAVED_TARGET)]
+    advice = "to include it, write it to `${data_dir}` with `data: true`"
+    _print_list(cli, [f"warning: the backup lacks the data in {path}; {advice}" for path in targets], "yellow")
 
 
 def _print_list(cli: CliContext, lines: list[str], colour: str) -> None:
@@ -338,4 +343,4 @@ def content(response: Answer) -> str:
     counts = [pluralize(len(response[name]), name[:-1]) for name in ("topics", "apps", "secrets")]
     counts += [pluralize(len(response[name]), name[:-1]) for name in ("snapshots", "dumps") if response[name]]
     is_external = any(omission["name"] == "shared store" for omission in response["omitted"])
-    return f"{'local store' if is_external else 'store'}, history, output, {', '.join(counts)}"
+    return f"{'local store' if is_external else 'store'}, events, output, {', '.join(counts)}"

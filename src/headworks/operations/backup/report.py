@@ -10,6 +10,7 @@ from headworks.home import Layout
 
 REPORT = f"{Layout.RESTORED}/report.json"
 FALLBACK_SUFFIX = ".fallback"
+UNSAVED_TARGET = "back it up separately"  # ends the reason for the target of a stage
 
 
 class Omission(msgspec.Struct, frozen=True):

@@ -11,7 +11,7 @@ from headworks.errors import Error
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stages import stage_in
 from headworks.names import short
-from headworks.operations.backup.report import Report
+from headworks.operations.backup.report import UNSAVED_TARGET, Report
 from headworks.system.runs.spawn_request import Installation, expand
 
 
@@ -20,7 +20,7 @@ def report_stage_targets(home: Path, platform: PlatformSpec, roots: Collection[s
     writers = {path: name for name, unit in platform.units.items() for path in _target_paths(home, platform, unit)}
     for path, name in sorted(writers.items()):
         if os.path.exists(path) and not any(Path(path).is_relative_to(root) for root in roots):
-            reason = f"{short(name)} writes it outside `${{data_dir}}`; back it up separately"
+            reason = f"{short(name)} writes it outside `${{data_dir}}`; {UNSAVED_TARGET}"
             report.omit(path, reason, expected=True)
 
 

@@ -21,6 +21,7 @@ from itertools import filterfalse
 from pathlib import Path
 
 from headworks.connectors.archive_files import is_archive_scratch
+from headworks.history.files.backup_listing import is_immutable
 from headworks.home import Layout
 from headworks.host.containers.file_agent import OWNERS
 from headworks.host.containers.owned_files import OwnedFiles
@@ -187,8 +188,7 @@ class UserFiles:
 
 
 def _unsaved_features(name: str, status: os.stat_result) -> Iterator[str]:
-    """Corrections link Parquet files. Those never change, so separate copies are equivalent."""
-    if stat.S_ISREG(status.st_mode) and status.st_nlink > 1 and not name.endswith(".parquet"):
+    if stat.S_ISREG(status.st_mode) and status.st_nlink > 1 and not is_immutable(name):
         yield "hard links"
     if status.st_mode & (stat.S_ISUID | stat.S_ISGID):
         yield "setuid and setgid bits"
