@@ -238,6 +238,15 @@ def test_an_invalid_or_oversized_report_is_refused(history, monkeypatch, setting
         computed(history, report_of(measure("sum", expression), **settings), MARCH_2, MARCH_2 + DAY)
 
 
+@pytest.mark.parametrize("kind", ["mean", "increase"])
+@pytest.mark.parametrize(("hold_s", "outages", "warns"), [(300, 0, True), (900, 0, False), (900, 5, False)])
+def test_a_hold_below_the_interval_of_the_readings_is_reported(history, kind, hold_s, outages, warns):
+    numbers = (number for number in range(96) if not outages or number % outages)
+    history.archive(*(reading(MARCH_2 + number * 15 * MINUTE, v=number) for number in numbers))
+    result = computed(history, report_of(measure(kind, hold_s=hold_s)), MARCH_2, MARCH_2 + DAY).result
+    assert ("a has good readings only every 15 min, which exceeds `hold`" in result.warnings) == warns
+
+
 def test_a_misspelt_field_is_reported(history):
     history.archive(reading(MARCH_2, v=2))
     result = computed(history, report_of(measure("sum", "V"), measure("max", "vv")), MARCH_2, MARCH_2 + DAY).result

@@ -35,6 +35,7 @@ class Totals:
         self.values: list[float | None] = [None] * cell_count
         self.held_ms, self.covered_ms, self.missing_ms = (array("q", bytes(8 * cell_count)) for _ in range(3))
         self.notes = dict[int, Notes]()
+        self.sparse: tuple[str, int] | None = None  # a key whose readings are over `hold` apart, and their interval
 
     def add(self, cell: int, amount: float) -> None:
         """Add to a sum, or compare with an extreme."""

@@ -18,6 +18,7 @@ from headworks.model.reports import MEMORY_S, MeasureSpec
 
 MEMORY_MS = MEMORY_S * 1000
 NEVER_MS = 2**62
+SPARSE_READINGS = 10  # in a row, each after the previous one has expired
 
 
 class Membership(NamedTuple):
@@ -46,6 +47,7 @@ class Series:
         self._booked_ms = -NEVER_MS  # all earlier time is booked
         self._value, self._expires_ms = 0.0, -NEVER_MS  # of the last good reading
         self._good_ms = -NEVER_MS
+        self._sparse_count = 0
         self._expected_until_ms = NEVER_MS if membership.is_listed else -NEVER_MS
         self._last_values = dict[tuple[Totals, int], float]()
 
@@ -66,6 +68,7 @@ class Series:
         assert run.last is not None
         if slot is not None and self._totals is not None:
             self._book_run(self._totals, slot, run)
+            self._count_sparse(self._totals, run)
         self._value, self._good_ms, self._booked_ms = run.last, run.last_ms, run.last_ms
         self._expires_ms = self._grid.before_gap(run.last_ms, run.last_ms + self._hold_ms)
         self._expected_until_ms = max(self._expected_until_ms, run.last_ms + MEMORY_MS)
@@ -79,6 +82,14 @@ class Series:
     def needs(self, start_ms: int) -> bool:
         """Whether the readings from a time after the range on can still change a cell."""
         return False
+
+    def _count_sparse(self, totals: Totals, run: Run) -> None:
+        """Tell a `hold` that is too short from an outage."""
+        interval_ms = run.first_ms - self._good_ms
+        is_sparse = run.first_ms == run.last_ms and self._hold_ms < interval_ms <= MEMORY_MS
+        self._sparse_count = self._sparse_count + 1 if is_sparse else 0
+        if self._sparse_count == SPARSE_READINGS:
+            totals.sparse = totals.sparse or (self._membership.key, interval_ms)
 
     def _relabel(self, labels: str | None) -> None:
         if labels != self._labels:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import chain
+from itertools import chain, islice
 from typing import Any, Literal, NamedTuple
 
 import duckdb
@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from headworks.devices.search import natural
 from headworks.errors import Refused
+from headworks.foundation.durations import span
 from headworks.foundation.sizes import pluralize
 from headworks.history.database import RowDatabase
 from headworks.history.files.parquet_columns import TIME
@@ -107,6 +108,10 @@ class Tabulation:
             len(set[int]().union(*(item.guessed for item in totals))) for totals in self._groups.values()
         ):
             yield f"a counter needed a guess in {guessed:,} of {rows}"
+        sparse = (item.sparse for totals in self._groups.values() for item in totals if item.sparse)
+        for key, interval_ms in islice(sparse, 1):
+            interval = span(round(interval_ms / 1000))
+            yield f"{key or self._report.topic} has good readings only every {interval}, which exceeds `hold`"
 
     def _columns(self, *, has_shifts: bool) -> list[Column]:
         measures = self._report.measures
