@@ -115,6 +115,14 @@ def test_a_rule_that_only_awaits_its_commit_is_not_behind(waiting, verdict) -> N
     assert lag_view(response, PIPE)[1].endswith(verdict)
 
 
+@pytest.mark.parametrize(("age_s", "verdict"), [(1800, "at its next commit"), (7200, "not catching up")])
+def test_an_archive_that_only_awaits_its_next_file_is_not_behind(age_s, verdict) -> None:
+    part = {"group": "g", "topic": "t", "partition": 0, "offset": 1, "end": 2, "lag": 1, "clears_s": None}
+    archive = {"stage": "main/a", "target": "a", "group": "g", "waiting": 1, "problem": "", "batch_s": 3610}
+    response = {"measured_s": 2.0, "partitions": [part], "stages": [archive | {"since": PIPE.now - age_s}]}
+    assert lag_view(response, PIPE)[1].endswith(verdict)
+
+
 def test_untrusted_text_cannot_add_lines(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
     """A file in an inbox can have any name."""
     print_lines(["17:18:58  DataFired  files: in/a\n17:19:00  RunFailed  payments", "b\r17:19:00\x85c\u2028d"])

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stages import StageSpec, TargetState
 from headworks.model.state import State
-from headworks.system.api.streaming.group_readers import Reader, describe_group
+from headworks.system.api.streaming.group_readers import Reader, buffering_stages, describe_group
 
 UNITS = (
     UnitSpec("main", "web", "service", ("web",), "/"),
@@ -32,6 +32,12 @@ STATE = State(spec=PlatformSpec("test", {unit.full_name: unit for unit in UNITS}
 )
 def test_a_lagging_reader_is_detected(group: str, lag: int, rate: float, late: bool) -> None:
     assert describe_group(STATE, Reader(group, lag, 0), rate).late is late
+
+
+@pytest.mark.parametrize(("batch_s", "late"), [(10, True), (3610, False)])
+def test_a_stage_that_writes_hourly_is_not_late(batch_s: float, late: bool) -> None:
+    buffering = buffering_stages({"main/minutes": [TargetState("means", batch_s=batch_s)]})
+    assert describe_group(STATE, Reader("main.minutes.to.means", 5000, 0), 1.0, buffering).late is late
 
 
 @pytest.mark.parametrize(

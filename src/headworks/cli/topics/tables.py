@@ -18,6 +18,8 @@ from headworks.streams.client.interface import COUNT, END, START, KafkaClient, T
 from headworks.streams.client.replicas import copies_of
 from headworks.streams.client.topic_lookup import partitions_of, reported_damage
 
+LONG_BATCH_S = 60.0  # a target that buffers for longer always has a lag
+
 
 def _ranges(
     cluster: KafkaClient, partitions: Sequence[TopicPartition]
@@ -205,15 +207,11 @@ def lag_view(response: Answer, display: Display) -> list[str]:
     stages = _stages_view(response.get("stages", ()), display)
     if not response["partitions"]:
         return [*stages[1:], *faults] or ["no consumer group has committed offsets"]
-    current_rules = {
-        target["group"]
-        for target in response.get("stages", ())
-        if target.get("alarms") and not (target["waiting"] or target["problem"])
-    }
+    on_schedule = {target["group"] for target in response.get("stages", ()) if _is_on_schedule(target, display.now)}
     rows = [
         [
             *(str(partition[key]) for key in ("group", "topic", "partition", "offset", "end", "lag")),
-            _catch_up_text(partition, response["measured_s"], current_rules),
+            _catch_up_text(partition, response["measured_s"], on_schedule),
         ]
         for partition in response["partitions"]
     ]
@@ -224,11 +222,20 @@ def lag_view(response: Answer, display: Display) -> list[str]:
     ]
 
 
-def _catch_up_text(partition: Answer, measured_s: float, current_rules: Container[str]) -> str:
-    """An alert rule commits its position seconds after it has evaluated the records."""
+def _is_on_schedule(target: Answer, now: float) -> bool:
+    """A rule commits its position seconds after it has evaluated the records, and an archive with each file."""
+    if target["problem"]:
+        return False
+    if target.get("alarms"):
+        return not target["waiting"]
+    batch_s = target.get("batch_s", 0.0)
+    return bool(batch_s > LONG_BATCH_S and now - target["since"] <= batch_s)
+
+
+def _catch_up_text(partition: Answer, measured_s: float, on_schedule: Container[str]) -> str:
     if not partition["lag"]:
         return ""
-    if partition["group"] in current_rules:
+    if partition["group"] in on_schedule:
         return "at its next commit"
     if not measured_s:
         return "not measured"

@@ -6,14 +6,15 @@ leaves a whole window of records uncommitted. Used by `records.py`, `supervision
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping, Sequence
 
 import msgspec
 
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import stage_of_group, units_of_group
+from headworks.model.stages import TargetState, stage_of_group, units_of_group
 from headworks.model.state import State
 from headworks.model.trigger_input import TRIGGER_GROUP
+from headworks.names import unit_of
 
 LATE_S = 60.0  # a reader is late if its lag exceeds the records produced in this time …
 LATE_RECORDS_MIN = 100  # … and this minimum
@@ -31,14 +32,14 @@ class Reader(msgspec.Struct, frozen=True):
     movable: bool = False  # POST /v1/groups/{group}/offsets would currently accept a reset
 
 
-def describe_group(state: State, reader: Reader, rate: float) -> Reader:
+def describe_group(state: State, reader: Reader, rate: float, buffering: Container[str] = ()) -> Reader:
     """Add the platform's information to the broker's view of a group. `rate` is in records per second."""
     if reader.group.startswith(TRIGGER_GROUP):  # a trigger may wait for many records, and cannot be reset
         spec = state.unit(reader.group.removeprefix(TRIGGER_GROUP))
         return Reader(reader.group, reader.lag, reader.members, spec.full_name if spec else "", reads=spec is not None)
     spec = unit_of_group(state, reader.group)
     reads = reader.members > 0 or stage_runs(state, spec)
-    late = is_late(spec, reader.lag, rate)
+    late = is_late(spec, reader.lag, rate, buffering)
     return Reader(
         reader.group, reader.lag, reader.members, spec.full_name if spec else "", reads, late, movable=not reads
     )
@@ -64,7 +65,14 @@ def stage_runs(state: State, spec: UnitSpec | None) -> bool:
     return any(name in state.instances and state.instances[name].run is not None for name in spec.instance_names())
 
 
-def is_late(spec: UnitSpec | None, lag: int, rate: float) -> bool:
-    """Whether the lag is unusually high for the unit. Never true for a long window, whose backlog is unknown."""
+def buffering_stages(targets: Mapping[str, Sequence[TargetState]]) -> set[str]:
+    """The stages whose lag is high by design, such as an archive that writes a file every hour."""
+    return {unit_of(name) for name, reports in targets.items() if any(report.batch_s > LATE_S for report in reports)}
+
+
+def is_late(spec: UnitSpec | None, lag: int, rate: float, buffering: Container[str]) -> bool:
+    """Whether the lag is unusually high for the unit. Never true for a long window or batch, whose size is unknown."""
+    if spec is not None and spec.full_name in buffering:
+        return False
     held_s = spec.stage.window_s + spec.stage.late_s if spec is not None and spec.stage is not None else 0.0
     return held_s <= LATE_S and lag > max(LATE_RECORDS_MIN, (LATE_S + held_s) * rate)

@@ -27,7 +27,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import is_set, number
-from headworks.system.api.streaming.group_readers import Reader, describe_group
+from headworks.system.api.streaming.group_readers import Reader, buffering_stages, describe_group
 from headworks.system.api.streaming.record_search import Found, Search
 
 if TYPE_CHECKING:
@@ -147,10 +147,11 @@ async def uses(context: ApiContext, http: Http) -> TopicUses:
 
     existing, count = await with_client(context, lambda client: _uses(client, is_wanted, by_lag=by_lag))
     state = context.controller.state
+    buffering = buffering_stages(context.unit_data.stage_targets())
     rows = [
         replace(
             use,
-            readers=[describe_group(state, reader, use.rate) for reader in use.readers],
+            readers=[describe_group(state, reader, use.rate, buffering) for reader in use.readers],
             declared=use.name in specs,
             fault=faults.get(use.name, ""),
         )

@@ -26,7 +26,7 @@ from headworks.streams.broker.journal_topics import is_reserved
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import is_set, number
-from headworks.system.api.streaming.group_readers import is_late, renamed_stage
+from headworks.system.api.streaming.group_readers import buffering_stages, is_late, renamed_stage
 from headworks.system.api.streaming.records import rates_of
 from headworks.system.views.snapshot import Snapshot, actual_state
 
@@ -90,7 +90,8 @@ async def graph(context: ApiContext, http: Http) -> Graph:
         edges += _external(specs.values())
     if context.broker.state in ("up", "external"):
         with suppress(Error):  # the topics page reports the error; still show the configured edges
-            flows, rates = await asyncio.to_thread(_flows, context.broker, specs)
+            buffering = buffering_stages(context.unit_data.stage_targets())
+            flows, rates = await asyncio.to_thread(_flows, context.broker, specs, buffering)
             edges += flows
     edges = list({(edge.from_, edge.to, edge.kind): edge for edge in edges}.values())  # flows carry the lag
     linked = {node for edge in edges for node in (edge.from_, edge.to)}
@@ -187,7 +188,7 @@ def near(edges: Iterable[Edge], start: str, steps: int) -> set[str]:
     return reached
 
 
-def _flows(broker: Broker, units: Mapping[str, UnitSpec]) -> tuple[list[Edge], dict[str, float]]:
+def _flows(broker: Broker, units: Mapping[str, UnitSpec], buffering: set[str]) -> tuple[list[Edge], dict[str, float]]:
     """Return the current consumer and producer edges, and the rate of each topic. Blocking."""
     from headworks.streams.client import group_offsets
     from headworks.streams.client.connect import connect
@@ -204,7 +205,7 @@ def _flows(broker: Broker, units: Mapping[str, UnitSpec]) -> tuple[list[Edge], d
             if lag.topic in shown and (unit := _unit_of(lag.group, units)):
                 lags[lag.topic, unit] = lags.get((lag.topic, unit), 0) + lag.records
     for (topic, unit), records in lags.items():
-        late = is_late(units[unit], records, rates.get(topic, 0.0))
+        late = is_late(units[unit], records, rates.get(topic, 0.0), buffering)
         edges.append(Edge(TOPIC + topic, UNIT + unit, "reads", lag=records, late=late))
     return edges, rates
 
