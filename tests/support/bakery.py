@@ -33,7 +33,7 @@ alerts:
   after: 1s
   rules:
     hot: {topic: readings, when: celsius > high, severity: critical, message: "{key} is too hot"}
-    cold: {topic: readings, when: celsius < 160, labels: line=3, message: "{key} is too cold"}
+    cold: {topic: readings, when: Celsius < 160, labels: line=3, message: "{key} is too cold"}
 dashboards:
   hall:
     title: Baking hall

@@ -124,6 +124,7 @@ class AlarmDetail(msgspec.Struct, frozen=True, omit_defaults=True):
     at: float | None = None
     occurrence: Occurrence | None = None
     label_candidates: dict[str, str] = {}
+    field: str = ""  # the record's spelling of the watched field, if the rule has it in another case
 
 
 class AlarmReport(msgspec.Struct, frozen=True):

@@ -74,6 +74,16 @@ def test_three_lines_fit_one_screen_with_their_limits_and_alarms(wall: Tab) -> N
     expect(page.get_by_role("figure")).to_have_text([re.compile(r"oven-14 amps \(right\)")])
 
 
+def test_a_tile_shows_all_digits_of_a_large_value(plant: Bakery, wall: Tab) -> None:
+    plant.overrides["oven-1"] = {"amps": 228_450}
+    wall.open("dashboards/details")
+    value = tile(wall, "oven-1").locator("b")
+    expect(value).to_have_text("91380.00 kW")
+    assert value.evaluate("box => box.scrollWidth <= box.clientWidth")
+    plant.overrides.clear()
+    expect(value).not_to_have_text("91380.00 kW")
+
+
 def test_a_small_screen_turns_pages_until_it_has_shown_every_tile(wall: Tab) -> None:
     page = wall.page
     wall.open("dashboards/details")

@@ -2,7 +2,7 @@
 
 import { episodeLink, headlineOf } from "./alerts.js";
 import { now } from "./connection.js";
-import { allRules, loadRules, ruleName } from "./thresholds.js";
+import { allRules, isSameField, loadRules, ruleName } from "./thresholds.js";
 import { loadTrend, pathOf } from "./trends.js";
 
 const KEYS_MAX = 50; // in a URL
@@ -48,7 +48,7 @@ function limitFields({ topic, field }) {
   const fields = [];
   for (const rule of allRules()) {
     for (const pair of rule.topic === topic ? (rule.limit_fields ?? []) : []) {
-      if (pair.field === field) fields.push({ rule: ruleName(rule), limit: pair.limit });
+      if (isSameField(pair.field, field)) fields.push({ rule: ruleName(rule), limit: pair.limit });
     }
   }
   return fields;

@@ -6,7 +6,7 @@ import { now } from "./connection.js";
 import { csvButton } from "./csv.js";
 import { chips, h, nothing, panel } from "./parts.js";
 import { poll } from "./series_chart.js";
-import { escapeGlob } from "./thresholds.js";
+import { escapeGlob, isSameField } from "./thresholds.js";
 import { historyLink, loadTrend, pathOf, TrendChart } from "./trends.js";
 
 const MARGINS = { 0: "Episode", 3600: "± 1 h", 43200: "± 12 h" };
@@ -76,7 +76,7 @@ export class EpisodeTrend {
     const { response, since, until, link } = this.data;
     const own = spanOf(episode);
     const spans = [own, ...this.data.spans.filter(({ href }) => href !== own.href)];
-    const isOfField = episode.limit !== null && episode.reading.replaceAll('"', "") === episode.field;
+    const isOfField = episode.limit !== null && isSameField(episode.reading.replaceAll('"', ""), episode.field);
     const limits = isOfField ? [{ value: episode.limit, label: "limit" }] : this.data.limits;
     const options = /** @type {object} */ ({ spans, until });
     const footer = [h("a", { href: link }, "Explore the history"), csvButton(episode.topic, () => response.series)];

@@ -40,6 +40,9 @@ export function matchesGlob(text, pattern) {
   }
 }
 
+/** The SQL of a rule ignores the case of a field. */
+export const isSameField = (name, other) => name?.toLowerCase() === other?.toLowerCase();
+
 const selects = (rule, key) => matchesGlob(key, rule.key || "*") && (rule.devices?.has(key) ?? true);
 const watches = (rule, topic, keys) => rule.topic === topic && (!(rule.key || rule.devices) || keys.some((key) => selects(rule, key)));
 
@@ -47,9 +50,9 @@ const watches = (rule, topic, keys) => rule.topic === topic && (!(rule.key || ru
 export const inactiveRules = (view) => (view.background("v1/thresholds", STATE_MS).rules ?? []).filter((rule) => !rule.evaluating);
 export const inactiveText = (rule) => `Rule ${ruleName(rule)} is not running, so it raises no alarms.`;
 export const inactiveRulesFor = (view, topic, field, keys = []) => inactiveRules(view)
-  .filter((rule) => watches(rule, topic, keys) && (!rule.fields.length || rule.fields.includes(field)));
+  .filter((rule) => watches(rule, topic, keys) && (!rule.fields.length || rule.fields.some((name) => isSameField(name, field))));
 
 /** `[{ value, label }]` for the rules that watch a field for any of these keys. Without `keys`, only rules for all keys count. */
 export const thresholdsFor = (topic, field, keys = []) => rules
   .filter((rule) => watches(rule, topic, keys))
-  .flatMap((rule) => rule.thresholds.filter((threshold) => threshold.field === field).map(({ value }) => ({ value, label: ruleName(rule) })));
+  .flatMap((rule) => rule.thresholds.filter((threshold) => isSameField(threshold.field, field)).map(({ value }) => ({ value, label: ruleName(rule) })));

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any
 
@@ -63,7 +64,9 @@ def alarm_detail(alarm: Alarm, field: str, latest: Record | None) -> AlarmDetail
     detail = AlarmDetail(alarm.text, alarm.record_key, None, None, alarm.occurrence, alarm.label_candidates)
     if latest is None:
         return detail
-    value = field_of(latest, field)
+    value, stored = field_of(latest, field), stored_name(latest, field)
+    if stored != field:
+        detail = replace(detail, field=stored)
     if _is_number(value):
         value = float(value)
     elif not isinstance(value, bool | None):
@@ -100,9 +103,24 @@ def field_of(record: Record, name: str) -> Any:
         text = (record.value or b"").decode(errors="replace")
         number = re.fullmatch(r"-?[0-9]+(\.[0-9]+)?", text)
         return (Decimal(text) if number else text) if name == "value" else None
-    for part in [name] if name in value else name.split("."):
+    if (member := _member_named(value, name)) is not None:
+        return value[member]
+    for part in name.split("."):
         value = value.get(part) if isinstance(value, dict) else None
     return value
+
+
+def stored_name(record: Record, name: str) -> str:
+    """The record's own spelling of a field, by which charts and live values know it."""
+    return _member_named(decode_fields(record.value) or {}, name) or name
+
+
+def _member_named(fields: Mapping[str, Any], name: str) -> str | None:
+    """SQL ignores the case of a column."""
+    if name in fields:
+        return name
+    folded = name.casefold()
+    return next((member for member in fields if member.casefold() == folded), None)
 
 
 def _is_number(value: Any) -> bool:

@@ -20,7 +20,7 @@ from headworks.model.alert_rules import VIOLATIONS_MAX, Violation
 from headworks.model.device_values import UNSET_BEFORE_MS
 from headworks.records.event_order import order_ms
 from headworks.stage.devices.device_time import arrival_ms_of
-from headworks.stage.rules.alarm_text import record_key_of
+from headworks.stage.rules.alarm_text import record_key_of, stored_name
 from headworks.stage.rules.measurements import Measurement, Measurements
 from headworks.stage.rules.subjects import Subject
 from headworks.stage.transforms.state_store import StateStore
@@ -56,7 +56,7 @@ def begun_by(record: Record, exceeded: Measurement | None) -> Violation:
     comparison = exceeded.comparison
     return replace(
         violation,
-        field=exceeded.fields[0],
+        field=stored_name(record, exceeded.fields[0]),
         reading=comparison.reading,
         direction=comparison.direction,
         limit=exceeded.limit,

@@ -4,7 +4,7 @@ import { alarmBadge, alarmsOf } from "../alerts.js";
 import { now } from "../connection.js";
 import { stateBadge } from "../device_state.js";
 import { badge, h, nothing, qualityBadge, since, span, time } from "../parts.js";
-import { loadRules, thresholdsFor } from "../thresholds.js";
+import { isSameField, loadRules, thresholdsFor } from "../thresholds.js";
 import { historyLink, measured } from "../trends.js";
 import { valueTexts } from "../value_text.js";
 import { Panel } from "./panel.js";
@@ -35,10 +35,19 @@ function seriesState({ buckets, last: [at, value] }) {
   return now() - at > OVERDUE_INTERVALS * longGapS + TRANSIT_S ? "stale" : "good";
 }
 
+/**
+ * The width of a value and its unit, in a wide font such as DejaVu Sans.
+ * @param {Tile} tile
+ */
+function valueWidthEm({ text, unit }) {
+  const narrowChars = text.match(/[.-]/g)?.length ?? 0;
+  return 1.12 * text.length - 0.5 * narrowChars + (unit ? 0.65 * unit.length + 0.3 : 0) + 0.5;
+}
+
 /** @extends {Panel<Tiles>} */
 export class ValuePanel extends Panel {
   nameChars = 0;
-  valueChars = 0;
+  valueEm = 0;
 
   async load() {
     const [{ readings, notes }] = await Promise.all([this.loadValues(), loadRules()]);
@@ -53,7 +62,7 @@ export class ValuePanel extends Panel {
     }));
     // These only grow, so that the layout does not follow a fluctuating value.
     this.nameChars = Math.max(this.nameChars, ...tiles.map(({ key }) => key.length));
-    this.valueChars = Math.max(this.valueChars, ...tiles.map(({ text, unit }) => text.length + 0.6 * unit.length));
+    this.valueEm = Math.max(this.valueEm, ...tiles.map(valueWidthEm));
     return { tiles, notes };
   }
 
@@ -74,7 +83,7 @@ export class ValuePanel extends Panel {
   /** @param {string[]} keys */
   async loadAlarms(keys) {
     const { topic, field } = this.spec;
-    const concernsField = (/** @type {Alarm} */ { reading }) => !reading.field || reading.field === field;
+    const concernsField = (/** @type {Alarm} */ { reading }) => !reading.field || isSameField(reading.field, field);
     /** @type {Alarm[][]} */
     const alarms = [];
     for (let start = 0; start < keys.length; start += KEYS_PER_REQUEST) {
@@ -101,7 +110,7 @@ export class ValuePanel extends Panel {
 
   /** @returns {import("./layout.js").Shape} */
   shape() {
-    const textWidth = Math.max(6.2, 0.55 * this.nameChars, 1.05 * this.valueChars);
+    const textWidth = Math.max(6.2, 0.55 * this.nameChars, this.valueEm);
     return { items: this.keys.length, width: Math.min(20, textWidth + 1.6), height: 5.2, stretches: false };
   }
 

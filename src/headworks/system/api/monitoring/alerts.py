@@ -275,14 +275,16 @@ def _readings(context: ApiContext, shapes: Sequence[AlertShape]) -> dict[str, Al
         unit = context.controller.state.unit(rule_unit(name))
         if unit is None or unit.stage is None or (rule := unit.stage.rule) is None:
             continue
-        details, threshold = context.alerts.details.get(unit.full_name, {}), rule.threshold
+        details = context.alerts.details.get(unit.full_name, {})
+        field, limit = rule.threshold
         for alert in shapes:
             if alert.rule == name and not alert.node:
                 detail = details.get(alert.key, AlarmDetail(""))
                 key = detail.record_key or (None if rule.by else alert.key or None)
                 health = context.unit_data.devices.state_of(unit.stage.source, key)
+                state = health.state if health else ""
                 readings[alert.about] = AlarmReading(
-                    unit.stage.source, key, rule.by, *threshold, detail.value, detail.at, health.state if health else ""
+                    unit.stage.source, key, rule.by, detail.field or field, limit, detail.value, detail.at, state
                 )
     return readings
 
