@@ -89,6 +89,8 @@ def parse_rule(name: str, text: str) -> FieldRule:
     declared = field_type(words.pop(0)) if words and field_type(words[0]) else implied
     if not (arithmetic := _ARITHMETIC.fullmatch(" ".join(words))):
         hint = "write PATH TYPE, such as `ENERGY.Power float * 0.1`, with float, int, decimal, bool, text or json"
+        if not declared:
+            hint += ", and quote a name with spaces, as in `'Energy (kWh)' float`"
         raise ValueError(f"unexpected `{' '.join(words)}`; {hint}")
     rule = rule._replace(scale=Decimal(arithmetic[1] or 1), offset=Decimal((arithmetic[2] or "0").replace(" ", "")))
     rule = rule._replace(type=declared or (FLOAT64 if rule.is_scaled else None))

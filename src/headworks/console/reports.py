@@ -62,6 +62,7 @@ class Reports:
             if error.code != LOG_IN or not _is_api(http):
                 return fault(error)
             hint = "send a viewer's token as a bearer token, or as the password with any user name"
+            hint += "; after a restore, tokens are suspended until `hw access resume`"
             response = fault(Denied("cannot read the reports: the token is missing or invalid", hint=hint, code=LOG_IN))
             response.headers["www-authenticate"] = CHALLENGE
             return response
