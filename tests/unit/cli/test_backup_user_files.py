@@ -170,6 +170,6 @@ def test_hard_links_setgid_bits_and_fifos_are_expected_omissions(home: Path) -> 
 
 
 def test_the_hard_links_of_an_import_are_not_reported(home: Path) -> None:
-    (home / DATA / "day.parquet").write_text("content")
-    os.link(home / DATA / "day.parquet", home / DATA / "2026-03-02.added-000000001")
+    (home / DATA / "archive+2026-03-02-000000001.parquet").write_text("content")
+    os.link(home / DATA / "archive+2026-03-02-000000001.parquet", home / DATA / "2026-03-02.added-000000001")
     assert omissions(round_trip(home)) == {}

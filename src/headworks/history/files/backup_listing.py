@@ -17,12 +17,12 @@ from headworks.native.files import open_descriptor
 
 MAGIC = b"PAR1"
 _NUMBERED = re.compile(r"(.+)-([0-9]+)\.parquet")
-_IMMUTABLE = re.compile(r"\.(parquet|added-[0-9]+)$")
+_IMPORTED = re.compile(r".+\.added-[0-9]+")
 
 
 def is_immutable(name: str) -> bool:
     """Whether a copy of a file is equivalent to a hard link, such as an import creates for its undo."""
-    return _IMMUTABLE.search(name) is not None
+    return bool(_NUMBERED.fullmatch(name) or _IMPORTED.fullmatch(name))
 
 
 def consistent_names(path: Path, names: list[str], capture: Callable[[str], bool]) -> list[str]:
