@@ -29,9 +29,9 @@ class Answer(NamedTuple):
         return json.loads(self.text)
 
 
-def call(host: str, method: str, path: str, body: Any = None, **headers: str) -> Answer:
+def call(address: str, method: str, path: str, body: Any = None, **headers: str) -> Answer:
     """One request to the console at this address."""
-    connection = http.client.HTTPConnection(host, timeout=60)
+    connection = http.client.HTTPConnection(address, timeout=60)
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     try:
         connection.request(method, path, None if body is None else json.dumps(body), named)

@@ -98,7 +98,8 @@ OF_APPS = {
     "Resume deployment",
     "Cancel deployment",
 }  # test_console_versions.py
-OF_SHIFTS = {"Acknowledge all", "Silence …", "End silence", "Retire …", "Redrive", "Sample"}  # test_console_shift.py
+OF_EPISODES = {"Add note"}  # test_console_alarm_night.py
+OF_SHIFTS = {"Silence …", "End silence", "Retire …", "Redrive", "Sample"}  # test_console_shift.py
 DAILY = {"restart", "backfill", "Acknowledge", "Reset offsets", "Pause all"}  # the others are tried each night
 
 
@@ -109,7 +110,7 @@ def test_every_button_is_covered() -> None:
     named = set(re.findall(r"^  (\w+): \[", verbs[1], re.MULTILINE))
     calls = re.findall(r"(?<![\w./])button\((?!label)(?=(.*))", code)
     labels = {match[1] if (match := re.match(r'\[?"([^"]+)"', call)) else call for call in calls}
-    assert named | (labels - {"Backfill …"}) == BUTTONS.keys() | OF_APPS | OF_SHIFTS
+    assert named | (labels - {"Backfill …"}) == BUTTONS.keys() | OF_APPS | OF_EPISODES | OF_SHIFTS
 
 
 @pytest.fixture(scope="module")

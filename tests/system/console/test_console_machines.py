@@ -48,6 +48,7 @@ def check_layout(tab: Tab, name: str) -> None:
 
 
 def test_each_node_has_an_inventory(tab: Tab) -> None:
+    tab.page.get_by_role("button", name="More").click()
     tab.page.get_by_role("link", name="Machines", exact=True).click()
     expect(tab.page.locator("main")).to_contain_text(os.uname().release)
     tab.page.get_by_role("combobox", name="Node").select_option("edge")

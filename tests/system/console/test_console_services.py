@@ -71,6 +71,7 @@ def check_layout(tab: Tab, name: str) -> None:
 
 @pytest.mark.slow
 def test_a_service_shows_its_bindings_and_last_backup(here: Site, tab: Tab) -> None:
+    tab.page.get_by_role("button", name="More").click()
     tab.page.get_by_role("link", name="Services", exact=True).click()
     service = tab.page.get_by_role("region", name="Service db")
     expect(service).to_contain_text(re.compile(r"ready.*postgresql \d+.*shop/web.*none recorded"))
