@@ -67,11 +67,15 @@ class DeviceTable:
             if not self._is_changed:
                 return
             self._is_changed = False
-            snapshot = {name: replace(stage.header, records=list(stage.latest)) for name, stage in self.stages.items()}
             try:
-                await asyncio.to_thread(files.replace, self._path, msgspec.msgpack.encode(snapshot), durable=False)
+                await asyncio.to_thread(files.replace, self._path, self.snapshot(), durable=False)
             except OSError:
                 self._is_changed = True
+
+    def snapshot(self) -> bytes:
+        """The content of an up-to-date snapshot."""
+        updates = {name: replace(stage.header, records=list(stage.latest)) for name, stage in self.stages.items()}
+        return msgspec.msgpack.encode(updates)
 
     def configure(self, spec: PlatformSpec | None) -> None:
         """Follow the configuration, and drop the devices of removed stages."""

@@ -15,6 +15,7 @@ import pytest
 from support.cli import Site, site
 from support.kafka_cluster import make_certificates
 from support.manual_postgresql import database_service, database_url
+from support.modbus import modbus_server
 from support.ports import free_port
 from support.postgresql import program
 from support.processes import alive
@@ -216,6 +217,21 @@ def test_a_backup_warns_of_an_archive_that_it_lacks(tmp_path: Path) -> None:
         here.up('topics: {meters: {}}\nstages: {archive: {from: meters, to: "parquet:archive/"}}')
         warning = f"warning: the backup lacks the data in {(here.folder / 'archive').resolve()}"
         assert warning in here.hw("backup", str(tmp_path)).good().err
+
+
+def test_a_restored_platform_lists_a_device_that_has_fallen_silent(tmp_path: Path) -> None:
+    def keys(here: Site) -> list[str]:
+        return [device["key"] for device in here.hw("values", "devices", "--json").good().json["devices"]]
+
+    with site() as here, site() as new:
+        with modbus_server(port := free_port()):
+            here.up(f'stages: {{tank: {{from: "modbus://127.0.0.1:{port}/1", fields: {{m: holding 0 int16}}, to: a}}}}')
+            wait_for(lambda: keys(here) == ["tank"])
+        here.hw("stop", "tank").good()
+        new.hw("restore", here.hw("backup", str(tmp_path), "--json").good().json["file"]).good()
+        here.hw("down").good()
+        new.hw("up", "-d").good()
+        assert keys(new) == ["tank"]
 
 
 def test_only_active_releases_keep_their_virtualenv(tmp_path: Path) -> None:

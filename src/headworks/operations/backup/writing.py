@@ -60,6 +60,7 @@ from headworks.system.loop.large_entries import Chunks
 
 SCHEMA = "hw.backup/1"
 VALUES, VALUES_BATCH_SIZE = f"{Layout.STORE_FOLDER}/values.json", 10_000
+DEVICES = f"{Layout.STORE_FOLDER}/devices.msgpack"
 TICK_S = 0.01  # file times lag behind the clock by up to one kernel tick
 
 
@@ -147,6 +148,14 @@ def newest_values(home: Path) -> bytes | None:
     return json.dumps({"seq": max((value["seq"] for value in values), default=0), "values": values}).encode()
 
 
+def _newest_devices(home: Path) -> bytes | None:
+    """Like `newest_values`. That file is up to ten minutes old, and an older system process cannot do better."""
+    if pid_of(home, "system") is None:
+        return None
+    status, content = Client(home, away_s=OUTAGE_TIMEOUT_S).exchange("GET", "/v1/devices/snapshot")
+    return content if status == 200 else None
+
+
 def _platform_start(home: Path, instant: Instant) -> bytes:
     """The number of the platform start that the backup interrupts; empty when the platform is down."""
     if pid_of(home, "boot") is None or Layout.SYSTEM_FOLDER not in dict(instant.folders):
@@ -178,13 +187,14 @@ def _save_platform(home: Path, instant: Instant, archive: Archive) -> None:
         copy = archive.scratch / "store.sqlite"
         instant.store.copy_to(copy)
         archive.add_copy(Layout.STORE_FILE, copy, (home / Layout.STORE_FILE).stat())
-    values = newest_values(home)
-    if values is not None:
-        archive.add_bytes(VALUES, values)
+    current = {VALUES: newest_values(home), DEVICES: _newest_devices(home)}
+    for name, content in current.items():
+        if content is not None:
+            archive.add_bytes(name, content)
     if number := _platform_start(home, instant):
         archive.add_bytes(Layout.RESTORED_START, number)
     for file in instant.files:
-        if file.name == VALUES and values is not None:
+        if current.get(file.name) is not None:
             continue
         if file.name == Layout.PLATFORM_START and file.data:  # the processes of this start are not in the backup
             file.data = file.data.partition(b" ")[0]

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from typing import Any, Self, cast, get_args
 
 import msgspec
+from starlette.responses import Response
 
 from headworks import names
 from headworks.devices.search import (
@@ -188,6 +189,12 @@ async def device_labels(context: ApiContext, http: Http) -> DeviceLabels:
             if health := table.state_of(chosen.topic, stored_key):
                 response.states[key] = health.state
     return response
+
+
+@endpoint("GET", "/v1/devices/snapshot", role="admin")
+async def device_snapshot(context: ApiContext, http: Http) -> Response:
+    """Get the latest records of all devices, in the format of a backup."""
+    return Response(context.unit_data.devices.snapshot(), media_type="application/octet-stream")
 
 
 @endpoint("DELETE", "/v1/devices", role="admin", query=("key", "topic"))
