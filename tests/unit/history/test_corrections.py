@@ -207,6 +207,13 @@ def test_an_undo_names_the_later_retype_as_its_obstacle(history):
         history.undo(1)
 
 
+def test_a_load_without_any_known_field_is_reported(history):
+    assert not history.load(row("a", 1, kwh=1)).warnings
+    assert not history.load(row("a", 2, kwh=2, volts=230)).warnings
+    (warning,) = history.load(row("a", 3, Energy=3)).warnings
+    assert "none of the history's fields (kwh, volts)" in warning
+
+
 def test_a_retype_repairs_a_column_that_became_a_string(history):
     history.archive(row("a", 1, t=9.5), row("b", 1, t=1))
     history.archive(row("a", 2, t="OVER"), row("a", 3, t=100), row("a", 3.5, t=2.5))

@@ -247,6 +247,13 @@ def test_a_hold_below_the_interval_of_the_readings_is_reported(history, kind, ho
     assert ("a has good readings only every 15 min, which exceeds `hold`" in result.warnings) == warns
 
 
+def test_a_column_of_a_list_is_found_by_its_title(history):
+    history.archive(reading(MARCH_2, "m1", v=1), reading(MARCH_2, "m2", v=2))
+    listed = pack([{"name": "m1", "cost_centre": "A"}, {"name": "m2", "cost_centre": "B"}])
+    report = report_of(measure("sum"), by=("Cost-Centre",), listed=listed)
+    assert columns(history, report, "2026-03-02", "2026-03-03", "Cost-Centre", "sum") == [("A", 1), ("B", 2)]
+
+
 def test_a_misspelt_field_is_reported(history):
     history.archive(reading(MARCH_2, v=2))
     result = computed(history, report_of(measure("sum", "V"), measure("max", "vv")), MARCH_2, MARCH_2 + DAY).result

@@ -18,7 +18,7 @@ import pyarrow as pa
 from headworks.errors import Error, Refused, Unavailable
 from headworks.history.changes.applying import FileUpdate, outdated_files
 from headworks.history.changes.edits import Edit
-from headworks.history.changes.effects import ColumnEffect, RowTotals, column_effects
+from headworks.history.changes.effects import ColumnEffect, RowTotals, column_effects, unmatched_fields
 from headworks.history.changes.staging import StagedChange
 from headworks.history.changes.unarchived import UnarchivedRecords
 from headworks.history.changes.undo import Undo
@@ -188,12 +188,15 @@ def _outcome(workspace: Workspace, edit: Edit, order: ChangeOrder) -> ChangeOutc
     has_effect = bool(periods or columns.retyped or workspace.filled or (edit.changes_types and outdated))
     has_effect |= isinstance(edit, Undo)
     warnings = [f"column `{name}` has mixed types; give it one with --retype" for name in sorted(columns.mixed)]
+    effects = column_effects(columns, removed, added)
+    if edit.action == "load" and (unmatched := unmatched_fields(columns, effects)):
+        warnings.append(f"the files have none of the history's fields ({unmatched}); rename their columns with --field")
     return ChangeOutcome(
         correction,
         has_effect,
         workspace.skipped,
         len(outdated) if has_effect else 0,
-        column_effects(columns, removed, added),
+        effects,
         removed.keys,
         added.keys,
         [*workspace.warnings, *warnings],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import msgspec
 import pyarrow as pa
@@ -14,6 +14,8 @@ from headworks.history.changes.columns import ArchiveColumns, is_number
 from headworks.history.files.parquet_columns import field_type_of
 
 KEYS_MAX = 10
+_METADATA = ("key", "time", "headers")
+_NAMED_FIELDS_MAX = 5
 
 
 class ColumnEffect(msgspec.Struct):
@@ -58,8 +60,15 @@ def column_effects(columns: ArchiveColumns, removed: RowTotals, added: RowTotals
     for field in columns.after:
         folded = field.name.casefold()
         is_affected = removed.values[folded] or added.values[folded] or field.name in columns.retyped
-        if is_affected and folded not in ("key", "time", "headers"):
+        if is_affected and folded not in _METADATA:
             types = former_types.get(field.name, ""), str(field_type_of(field.type))
             counts = removed.values[folded], added.values[folded]
             effects.append(ColumnEffect(field.name, *types, *counts, removed.sums.get(folded), added.sums.get(folded)))
     return effects
+
+
+def unmatched_fields(columns: ArchiveColumns, effects: Sequence[ColumnEffect]) -> str:
+    """Some of the existing fields, if a change affects only new ones."""
+    if not effects or any(effect.former_type for effect in effects):
+        return ""
+    return ", ".join([name for name in columns.before.names if name.casefold() not in _METADATA][:_NAMED_FIELDS_MAX])

@@ -13,6 +13,7 @@ from functools import cache
 import msgspec
 
 from headworks.connectors.device_lists import unpack
+from headworks.connectors.list_files.titles import normal_title
 from headworks.devices.labels import TopicLabels, label_text
 from headworks.history.reports.readings import KeyFilter
 from headworks.model.devices import Labels
@@ -33,6 +34,10 @@ class Grouping:
         self.names = tuple(name for name in report.by if name != SHIFT)
         used = {*self.names, *(read_label(selector).name for selector in report.labels)} - {KEY}
         in_lists = {name for labels in (*rows[:1], *topic.listed.values()) for name in labels}
+        self._columns = {  # by the title that the list has in its file
+            name: normal_title(name) for name in used - in_lists - {*topic.fields} if normal_title(name) in in_lists
+        }
+        used -= self._columns.keys()
         self.fields = sorted(name for name in used if name not in in_lists or name in topic.fields)
         self.selects = cache(self._selects)
 
@@ -59,6 +64,7 @@ class Grouping:
         """None if the report's selectors exclude the key."""
         own = {name: label for name, label in self.listed.get(key, {}).items() if label}
         labels = field_labels | self._topic.listed.get(key, {}) | own
+        labels |= {title: labels[column] for title, column in self._columns.items() if column in labels}
         if not fits_labels(self._report.labels, labels):
             return None
         return tuple(key if name == KEY else labels.get(name, "") for name in self.names)
