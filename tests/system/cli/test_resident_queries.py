@@ -110,14 +110,14 @@ def test_a_query_ends_with_its_caller_and_removes_its_files(plant, tmp_path):
 
 
 def test_the_caller_takes_over_from_a_killed_process(plant, tmp_path):
-    os.mkfifo(pipe := tmp_path / "pipe")
+    (file := tmp_path / "file").touch()  # the query is endless while this is empty
+    sql = f"select count(*) as size from read_blob('{file}'), range(if(size > 0, size, 1000000000000000))"
     wait_for(lambda: len(processes(plant)) < 2)
-    with start(plant, "query", f"select size from read_blob('{pipe}')") as caller:
+    with start(plant, "query", sql) as caller:
         wait_for(lambda: has_open_database(processes(plant)[1]))
-        (tmp_path / "file").write_text("abc")
         for process in (stopped := processes(plant)):
             process.suspend()
-        (tmp_path / "file").replace(pipe)
+        file.write_text("abc")
         for process in stopped:
             process.kill()
         assert caller.communicate(timeout=TIMEOUT_S) == (b"size\n3\n", b"")
