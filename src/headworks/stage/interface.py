@@ -153,16 +153,18 @@ class RolledBack(RefusedWrite):
 class Target(Protocol):
     """A stage's output. Not thread-safe.
 
-    `written` has the durable position of each partition, and `delay_s` is how long the target buffers records. With
-    `takes_several`, one `write` may span partitions. Small writes should wait until the monotonic time
-    `throttled_until`. A target may also have a `warning`, like a source, and a `records_max` that limits the source
-    records per write. For `note_move`, see `move_position`.
+    `delay_s` is how long the target buffers records. With `takes_several`, one `write` may span partitions. Small
+    writes should wait until the monotonic time `throttled_until`. A target may also have a `warning`, like a source,
+    and a `records_max` that limits the source records per write. For `note_move`, see `move_position`.
     """
 
-    written: dict[int, Position]
     delay_s: float
     takes_several: bool
     throttled_until: float
+
+    @property
+    def written(self) -> dict[int, Position]:
+        """The durable position of each partition."""
 
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
         """Connect, fence earlier processes of this stage, and return `written` for these partitions of a source."""

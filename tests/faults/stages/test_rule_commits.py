@@ -184,6 +184,20 @@ def test_a_failed_request_counts_nothing_and_a_reopened_rule_counts_once(line, m
     assert rule.counts.received == 2
 
 
+def test_a_rule_that_has_recovered_reports_no_backlog(line):
+    rule = catch_up(rule_process(line, "hot", "n > 5"))
+    for count in (1, 2):  # the second position is deferred
+        line.send(1)
+        step_until(rule, lambda: rule.counts.received == count and not rule._store.has_changes)  # noqa: B023
+    rule._report(Unavailable("the broker is restarting"), 1)
+    rule._close(will_retry=True)
+    line.send(2)
+    rule._open()
+    step_until(rule, lambda: position(line, rule) == 3)
+    rule._measure_backlog(at_once=True)
+    assert rule.progress.waiting.records == 0
+
+
 def test_a_dead_letter_is_committed_at_once(line, monkeypatch):
     rule = catch_up(rule_process(line, "hot", "json(n) > 5"))
     rule._step()

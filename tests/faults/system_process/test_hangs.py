@@ -81,7 +81,11 @@ def running() -> Iterator[Plant]:
 @pytest.fixture
 def plant(running: Plant) -> Plant:
     running.box.clock.advance(HOUR)
-    running.await_(lambda: not running.conditions(), "a healthy platform")
+    try:
+        running.await_(lambda: not running.conditions(), "a healthy platform")
+    except AssertionError as error:
+        error.add_note(f"conditions: {running.conditions()}")
+        raise
     running.await_(lambda: not Client(running.box.home).call("GET", "/v1/alerts")["alerts"], "resolved alerts")
     running.receiver.posts.clear()
     return running

@@ -107,6 +107,11 @@ class ClaimedTarget:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._target, name)
 
+    @property
+    def written(self) -> dict[int, Position]:
+        """Read-only, because an assignment would hide the target's own positions after its next `open`."""
+        return self._target.written
+
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
         self._probe.check_shared()
         if self._slots is None:

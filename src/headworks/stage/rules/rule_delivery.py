@@ -189,7 +189,7 @@ class RuleDelivery(StatefulDelivery):
         has_effects = bool(records or self._store.has_changes or self._dead_lettered)
         if self._can_defer and not (has_effects or self.progress.problem):
             self._commits.defer(positions, RecordCounts())
-            self._topic_target.written |= positions
+            self._topic_target.written.update(positions)
         else:
             self._commit(records, positions)
 
