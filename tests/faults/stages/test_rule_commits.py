@@ -198,6 +198,16 @@ def test_a_rule_that_has_recovered_reports_no_backlog(line):
     assert rule.progress.waiting.records == 0
 
 
+def test_records_that_a_rule_has_skipped_are_not_lost_if_its_wait_fails(line):
+    rule = catch_up(rule_process(line, "hot", "n > 5"))
+    line.send(1, 2, 3)
+    assert rule._skip(DecodedBatch([Record(b"a", b'{"n": 1}')] * 3), 3)
+    rule._send_shared()
+    line.client.delete_records([(line.source, 0)])
+    rule._report(Unavailable("the broker is restarting"), 1)
+    assert (position(line, rule), rule.progress.lost) == (3, 0)
+
+
 def test_a_dead_letter_is_committed_at_once(line, monkeypatch):
     rule = catch_up(rule_process(line, "hot", "json(n) > 5"))
     rule._step()

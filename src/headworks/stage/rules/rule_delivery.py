@@ -170,8 +170,13 @@ class RuleDelivery(StatefulDelivery):
         if (counts := self._rule.skip(decoded, self._shared.feed.key_patterns)) is None:
             return False
         ((partition, position),) = self._positions.items()
-        self._commits.defer({partition: Position(following, position.note)}, counts)
+        self._defer({partition: Position(following, position.note)}, counts)
         return True
+
+    def _defer(self, positions: Mapping[int, Position], counts: RecordCounts) -> None:
+        """The records count as written, because retention may delete them as soon as a shared commit has passed."""
+        self._commits.defer(positions, counts)
+        self._topic_target.written.update(positions)
 
     def _converted(self, batch: DecodedBatch) -> DecodedBatch | None:
         """Only the first rule looks up the topic's schema."""
@@ -188,8 +193,7 @@ class RuleDelivery(StatefulDelivery):
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
         has_effects = bool(records or self._store.has_changes or self._dead_lettered)
         if self._can_defer and not (has_effects or self.progress.problem):
-            self._commits.defer(positions, RecordCounts())
-            self._topic_target.written.update(positions)
+            self._defer(positions, RecordCounts())
         else:
             self._commit(records, positions)
 
