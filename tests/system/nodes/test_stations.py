@@ -67,6 +67,9 @@ def check_offline_station(hub, south):
     offline = devices(hub)["south-tank"]
     assert (offline["state"], offline["shared_topic"], level(offline)) == ("disconnected", "readings", 2)
 
+    assert "run the command on south" in hub.hw("stage", "ack", "field/uplink@south").err
+    assert "incidents of `field/uplink` on this node" in hub.hw("stage", "ack", "field/uplink@hub").err
+
     command = "secret", "set", "token", "--node", "south"
     piped = "sh", "-c", 'echo only-for-south | "$@"', "sh"
     assert "--queue" in hub.hw(*command, before=piped).err

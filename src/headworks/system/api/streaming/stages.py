@@ -86,7 +86,9 @@ async def report_incident(context: ApiContext, http: Http) -> Done:
 @endpoint("DELETE", "/v1/stages/incidents", role="admin", query=("stage",))
 async def acknowledge_incidents(context: ApiContext, http: Http) -> AcknowledgedIncidents:
     """Acknowledge the incidents of a stage, another unit or a topic on this node."""
-    name = http.query_params.get("stage", "")
+    name, node = names.split_node(http.query_params.get("stage", ""))
+    if node not in ("", context.distribution.node):
+        raise NotFound(f"cannot find incidents of `{name}@{node}` on this node", hint=f"run the command on {node}")
     incidents = await context.unit_data.incidents.acknowledge(name if "/" in name else f"main/{name}")
     if not incidents:
         raise NotFound(f"cannot find incidents of `{name}` on this node", hint="list incidents with `hw status`")
