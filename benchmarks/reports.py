@@ -114,10 +114,11 @@ def measure(here: Site, meters: int, days: int, *, has_peers: bool) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--year", action="store_true", help="add a year of 300 meters, without the peers")
+    parser.add_argument("--meters", type=int, default=200, help="of the month")
     options = parser.parse_args()
     print(f"{machine.describe()}\n\n| CPU time, peak memory | first | repeated | resident | DuckDB | pandas |")
     print("|---" * 6 + "|")
-    for meters, days in [(200, 31), *([(300, 365)] if options.year else [])]:
+    for meters, days in [(options.meters, 31), *([(300, 365)] if options.year else [])]:
         with site() as here:
             here.up(PLATFORM)
             print(measure(here, meters, days, has_peers=days < 365), flush=True)
