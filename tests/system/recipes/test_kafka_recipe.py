@@ -91,6 +91,11 @@ def produce(cluster: Cluster, number: int) -> None:
     cluster["e"].hw("topic", "produce", "buffer", json.dumps({"n": number})).good()
 
 
+def has_caught_up(edge: Site) -> bool:
+    partitions = edge.hw("topic", "lag", "--topic", "buffer", "--json").good().json["partitions"]
+    return [partition["lag"] for partition in partitions] == [0]
+
+
 def assert_delivered_once(cluster: Cluster, last: int) -> None:
     def saved() -> list[int]:
         with closing(sqlite3.connect(cluster["a"].folder / "saved.db")) as database:
@@ -232,6 +237,7 @@ def test_a_new_node_inherits_the_topics_and_replaces_a_lost_member(cluster: Clus
         produce(cluster, 8)
         assert_delivered_once(cluster, 8)
         assert values(new, "gaps") == ["committed", "plain", "new"]
+        wait_for(lambda: has_caught_up(cluster["e"]))  # as the manual requires before Kafka is abandoned
         power_off(new)
 
 

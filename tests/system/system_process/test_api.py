@@ -241,7 +241,7 @@ def test_live_data_streams_over_one_websocket(platform: Platform) -> None:
 
 
 def test_responses_match_the_api_description(platform: Platform) -> None:
-    """Each response matches its OpenAPI schema, except for routes that need a session, a stage or other nodes."""
+    """Responses match their OpenAPI schemas, except those that need a session, a stage, an episode or other nodes."""
     document = platform.get("/openapi.json")
     platform.ask("run", "report")
     with closing(speaker(platform, "web.1")) as unit:
@@ -254,11 +254,12 @@ def test_responses_match_the_api_description(platform: Platform) -> None:
     values["destination"] = "unknown"
     queries = {"/v1/logs": "?name=web", "/v1/groups/{group}/offsets": "?topic=raw"}
     queries["/v1/devices/labels"] = "?topic=raw"
-    of_clusters = ("/v1/nodes/topics", "/v1/nodes/store/", "/v1/replicated/")
+    of_clusters = ("/v1/nodes/topics", "/v1/nodes/store/", "/v1/nodes/{name}/", "/v1/replicated/")
+    needs_more = ("/v1/self/stage", "/v1/stages/", "/v1/episodes/", *of_clusters)
     described = 0
     for path, calls in document["paths"].items():
         answer = calls.get("get", {}).get("responses", {}).get("200", {}).get("content", {}).get("application/json")
-        if answer and "/sessions/" not in path and not path.startswith(("/v1/self/stage", "/v1/stages/", *of_clusters)):
+        if answer and "/sessions/" not in path and not path.startswith(needs_more):
             url = path.format_map(values) + queries.get(path, "")
             response = json.loads(call(endpoint, "GET", url))
             jsonschema.validate(response, answer["schema"] | {"components": document["components"]})
