@@ -62,7 +62,7 @@ def running(here: Site) -> Wanted:
 
 def test_running_units_match_the_configuration_file() -> None:
     chance = random.Random(25 + FIRST_SEED)
-    with site(in_process=True) as here:
+    with site() as here:
         expected = anything(chance)
         write(here, expected)
         here.hw("up", "-d").good()

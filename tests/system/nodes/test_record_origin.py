@@ -65,6 +65,6 @@ def test_origins_shared_keys_and_late_nodes():
 
         deploy(hub, "field", FIELD % "1d", release="2").good()
         south.hw("down").good()
-        hub.hw("node", "rm", "south").good()
+        hub.hw("node", "rm", "south", "--force").good()  # its last check-in may precede the delivery
         send(north, n=1000)
         wait_for(lambda: total(hub, "north") > 1000, "a window without the removed node")
