@@ -1,9 +1,9 @@
 """What `commit_interval` costs and gains, for 200 MQTT sensors at 1 Hz and ten rules.
 
-    python benchmarks/alarm_latency.py --seconds 120
+    python benchmarks/alarm_latency.py
 
-The costs are those of healthy records. Then a sensor violates one rule every 0.7 seconds, and the latency lasts from
-its message to the record in the rule's topic. The home is on a loop device, which needs root.
+The costs are those of healthy records. Then a sensor violates one rule every 0.7 seconds for up to a minute, and the
+latency lasts from its message to the record in the rule's topic. The home is on a loop device, which needs root.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from support.mosquitto import mosquitto
 from support.ports import own_folder
 
 SENSORS, RULES, SLICES, SLICES_PER_SPIKE = 200, 10, 10, 7
+MAX_SPIKING_S = 60
 
 
 def publish(client: Client, seconds: int, *, has_spikes: bool) -> list[float]:
@@ -85,7 +86,7 @@ def measure(interval: str, seconds: int) -> str:
         before = usage()
         publish(client, seconds, has_spikes=False)
         cpu_s, written_bytes, took_s = (end - start for start, end in zip(before, usage(), strict=True))
-        spikes = publish(client, seconds, has_spikes=True)
+        spikes = publish(client, min(seconds, MAX_SPIKING_S), has_spikes=True)
         publish(client, WARM_UP_S, has_spikes=False)
     delays_s = [alarm - spike for spike, alarm in zip(spikes, alarms, strict=True)]
     costs = f"{cpu_s / took_s * 100:.1f} | {written_bytes / took_s * 86400 / 1e9:.1f}"
@@ -94,7 +95,7 @@ def measure(interval: str, seconds: int) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
-    parser.add_argument("--seconds", type=int, default=120, help="of each measurement")
+    parser.add_argument("--seconds", type=int, default=600, help="for which the costs are measured")
     options = parser.parse_args()
     print(f"{machine.describe()}\n")
     print(f"| `commit_interval` | median, s | maximum, s | CPU, % of a core | written, GB a day |\n{'|---' * 5}|")
