@@ -19,8 +19,8 @@ from headworks.cli import reference as commands
 from headworks.config.behaviour.table import EDITION_CHANGES
 from headworks.config.importers import page as import_keys
 from headworks.config.schema import describe
-from headworks.connectors.declaration import Option
-from headworks.connectors.table import SOURCES, TARGETS
+from headworks.connector_api.declaration import Option
+from headworks.connector_api.registry import SOURCES, TARGETS
 from headworks.model import history_kinds
 from headworks.model.conditions import Kind
 from headworks.streams.protocol.registry import APIS

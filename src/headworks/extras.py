@@ -1,20 +1,14 @@
-"""The package extras of Headworks: whether they are installed, and the command that installs them."""
+"""The package extras of Headworks, and whether they are installed. Read next: `foundation/installer.py`."""
 
 from __future__ import annotations
 
-import json
-import os
-import re
 import sys
 from importlib.util import find_spec
 from pathlib import Path
-from typing import NamedTuple
 
+from headworks.foundation.installer import can_install
 from headworks.home import Layout
-from headworks.native.paths import quote
 
-OWNED_FILE = "headworks-environment.json"  # in the prefix: {"wheels": DIRECTORY, "constraints": FILE}, or nulls
-OPT_OUT = "HEADWORKS_INSTALL_EXTRAS"
 MODULES = {  # of the extras that belong to no connector
     "acme": ("acme",),
     "apprise": ("apprise",),
@@ -29,7 +23,7 @@ MODULES = {  # of the extras that belong to no connector
 
 def all_extras() -> dict[str, tuple[str, ...]]:
     """The modules of every extra, including those that connectors declare."""
-    from headworks.connectors.table import EXTRAS
+    from headworks.connector_api.registry import EXTRAS
 
     return dict(sorted((MODULES | EXTRAS).items()))
 
@@ -53,65 +47,3 @@ def is_installed_for_units(extra: str, home: Path) -> bool:
 def is_available(extra: str) -> bool:
     """Whether an extra is installed, or will be when a configuration that needs it is applied."""
     return is_installed(extra) or can_install()
-
-
-def can_install() -> bool:
-    """Whether this process may add extras to its own environment."""
-    return owned_environment(sys.prefix) is not None
-
-
-class OwnedEnvironment(NamedTuple):
-    """An environment that `./hw`, `boot.sh`, a bundle or `hw self-update` has created."""
-
-    pip_options: list[str]
-
-    @property
-    def has_wheels(self) -> bool:
-        """Whether it needs no package index."""
-        return "--no-index" in self.pip_options
-
-
-def owned_environment(prefix: str) -> OwnedEnvironment | None:
-    """None unless this process may install extras into the environment."""
-    may_install = os.environ.get(OPT_OUT) != "0" and os.access(prefix, os.W_OK)
-    return _read_owned(prefix) if may_install else None
-
-
-def _read_owned(prefix: str) -> OwnedEnvironment | None:
-    try:
-        with open(os.path.join(prefix, OWNED_FILE), encoding="utf-8") as file:
-            settings = dict(json.load(file))
-    except (OSError, ValueError, TypeError):
-        return None
-    options = []
-    if wheels := settings.get("wheels"):
-        options += ["--no-index", "--find-links", os.path.join(prefix, wheels)]
-    if constraints := settings.get("constraints"):
-        options += ["--constraint", os.path.join(prefix, constraints)]
-    return OwnedEnvironment(options)
-
-
-def requirements(extras: str) -> list[str]:
-    """The dependencies of comma-separated extras. The name `headworks` on a package index is not this project."""
-    from importlib import metadata
-
-    matches = (re.fullmatch(r"(.+?) *; *extra == .([\w-]+).", text) for text in metadata.requires("headworks") or ())
-    return sorted({match[1] for match in matches if match and match[2] in extras.split(",")})
-
-
-def install_command(extras: str, python: str = "") -> str:
-    """The command names the interpreter, because the `pip` on PATH usually belongs to another environment."""
-    python = python or _own_python()
-    prefix = os.path.dirname(os.path.dirname(python))
-    installer = [python, "-m", "pip", "install"] if find_spec("pip") else ["uv", "pip", "install", "--python", python]
-    options = owned.pip_options if (owned := _read_owned(prefix)) else []
-    words = [*installer, *options, *requirements(extras)]
-    return ("" if os.access(prefix, os.W_OK) else "sudo ") + " ".join(map(quote, words))
-
-
-def _own_python() -> str:
-    """The `python` of units only borrows the packages of Headworks, and has a link to its `hw`."""
-    directory = os.path.dirname(sys.executable)
-    if os.path.basename(directory) == "first" and os.path.islink(f"{directory}/hw"):
-        return os.path.join(os.path.dirname(os.readlink(f"{directory}/hw")), "python")
-    return sys.executable

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.connectors.table import parse_address
+from headworks.connector_api.registry import parse_address
 from headworks.errors import Conflict, Unavailable
 from headworks.model.stages import StageSpec, group_of
 from headworks.stage import assemble

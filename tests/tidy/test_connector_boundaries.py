@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from headworks.connectors.table import DECLARATIONS
+from headworks.connector_api.registry import DECLARATIONS
 from support.tidy import ROOT, files
 
 PACKAGE_OF = {
@@ -34,9 +34,6 @@ OTHER_MEANINGS = {
 }
 # Scripts that run servers, and lists of package extras
 EXEMPT = ("recipes/", "cli/commands/init.py", "config/needed_extras.py")
-IMPORTERS = {
-    "kafka": ("connectors/table.py", "connectors/lookups.py"),  # an address without a scheme is a topic
-}
 _STRING_TESTS = ("startswith", "removeprefix", "get")
 
 
@@ -80,7 +77,7 @@ def violations(source: str, path: str) -> Iterator[str]:
     """`path` is relative to the package `headworks`."""
     for node in ast.walk(ast.parse(source)):
         for package in _imported_packages(node):
-            if not path.startswith((f"connectors/{package}/", *IMPORTERS.get(package, ()))):
+            if not path.startswith(f"connectors/{package}/"):
                 yield f"{path} imports the connector {package}"
         for word in PACKAGE_OF.keys() & _tested_words(node):
             package = PACKAGE_OF[word]
@@ -96,7 +93,7 @@ def test_no_module_singles_out_a_connector() -> None:
     for path in files(".py", under=("src/headworks",)):
         if mentions_connector.search(source := path.read_text()):
             found += violations(source, path.relative_to(ROOT / "src/headworks").as_posix())
-    assert not found, "\n".join([*found, "declare the property in connectors/declaration.py instead"])
+    assert not found, "\n".join([*found, "declare the property in connector_api/declaration.py instead"])
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,12 @@ LINT = Path(sys.executable).with_name("lint-imports")
 # For each contract, a violating line and the module to put it in.
 BAD = {
     "direction": ("headworks/store/types.py", "import headworks.config"),
-    "connector-runtimes": ("headworks/connectors/table.py", "import headworks.connectors.mqtt.runtime.source"),
+    "connectors-by-name": ("headworks/operations/drift.py", "import headworks.connectors.mqtt.declaration"),
+    "connector-declarations": ("headworks/connectors/s7/declaration.py", "import headworks.stage.interface"),
+    "connector-runtimes": (
+        "headworks/connectors/mqtt/declaration.py",
+        "import headworks.connectors.mqtt.runtime.source",
+    ),
     "pure": ("headworks/core/decide.py", "import time"),
     "console": ("headworks/console/tab.py", "import headworks.system"),
     "operations": ("headworks/operations/listener.py", "import click"),

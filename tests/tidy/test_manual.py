@@ -7,7 +7,7 @@ import re
 import pytest
 
 from generate import GENERATED_TABLE, TABLES, generated_files, with_current_tables
-from headworks.connectors.table import SOURCES, TARGETS
+from headworks.connector_api.registry import SOURCES, TARGETS
 from support.docs import PAGES, ROOT
 
 CITED_TEST = re.compile(r"\[(test_\w+)\]\(\.\./(tests/[\w/]+\.py)\)")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.connectors.table import SOURCES, parse_address
+from headworks.connector_api.registry import SOURCES, parse_address
 from headworks.foundation.client_tls import ClientTls
 from headworks.native import ca_bundles
 from headworks.stage.tls import client_context

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from headworks.cli.context import CliContext
 from headworks.errors import Refused
-from headworks.extras import install_command, is_installed
+from headworks.extras import is_installed
+from headworks.foundation.installer import install_command
 
 
 def require_query_extra(cli: CliContext, action: str) -> None:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from headworks.config.certificates import Certificate, read_certificate
 from headworks.config.cluster_connection import connection_of
-from headworks.connectors.table import parse_address
+from headworks.connector_api.registry import parse_address
 from headworks.errors import Error
 from headworks.foundation.durations import span
 from headworks.foundation.file_timeouts import map_with_timeout

@@ -18,7 +18,7 @@ def declared_extras(unit: UnitSpec) -> list[tuple[str, str]]:
         return [("proxy", "acme")]
     if unit.stage is None:
         return []
-    from headworks.connectors.table import connectors_of
+    from headworks.connector_api.registry import connectors_of
 
     return [
         (key, extra)
@@ -62,7 +62,7 @@ def platform_extras(platform: PlatformSpec) -> set[str]:
 
 
 def _has_local_archive(unit: UnitSpec) -> bool:
-    from headworks.connectors.table import connectors_of
+    from headworks.connector_api.registry import connectors_of
 
     ends = connectors_of(unit.stage) if unit.stage else ()
     return any(connector.archive and connector.scheme.is_local for _, _, connector in ends)

@@ -3,7 +3,7 @@
 A label is user text, which the holder of a join token chooses. It is therefore quoted or refused wherever it could
 change the structure of a query or an address. Functions raise VariableError.
 
-Called by `run_environment.py`. Read next: `connectors/node_lists.py`.
+Called by `run_environment.py`. Read next: `connector_api/lists/node_lists.py`.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from headworks.config.reading.variables import Reference, VariableError, expand, parse
-from headworks.connectors.device_lists import Row, pack, unpack
-from headworks.connectors.node_lists import grouped, with_values
+from headworks.connector_api.lists.device_lists import Row, pack, unpack
+from headworks.connector_api.lists.node_lists import grouped, with_values
 from headworks.foundation.regexes import regex
 from headworks.model.stages import BY_NODE, StageSpec
 

@@ -38,8 +38,8 @@ from headworks.config.differences.compare import (
 from headworks.config.differences.masking import masked
 from headworks.config.differences.values import times_text, weekdays_text
 from headworks.config.reading.value_parsers import size_text
-from headworks.connectors.node_lists import rows_by_name
-from headworks.connectors.table import shown_address
+from headworks.connector_api.lists.node_lists import rows_by_name
+from headworks.connector_api.registry import shown_address
 from headworks.foundation.durations import duration_text
 from headworks.foundation.redact import Redactor
 from headworks.home import Layout

@@ -68,7 +68,7 @@ def _new_uses(unit: UnitSpec) -> Iterator[UsedSetting]:
             yield UsedSetting("the operator //", "0.5.0")
         if calls_latest(sql):
             yield UsedSetting("latest(…)", "0.5.0")
-        from headworks.connectors.versions import used_features  # keeps the start of `hw` fast
+        from headworks.connector_api.versions import used_features  # keeps the start of `hw` fast
 
         yield from used_features(unit.stage)
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from importlib.util import find_spec
 from urllib.parse import parse_qsl
 
-from headworks import extras
+from headworks.foundation import installer
 
 EMBEDDED = "embedded"
 CLIENTS = {  # scheme → the extra that it requires, and a module that shows whether the extra is installed
@@ -52,4 +52,4 @@ def missing_client(address: str) -> tuple[str, str] | None:
     extra, module = CLIENTS.get(scheme, ("", ""))
     if not module or find_spec(module) is not None:
         return None
-    return f"the {scheme} driver is not installed", extras.install_command(extra)
+    return f"the {scheme} driver is not installed", installer.install_command(extra)

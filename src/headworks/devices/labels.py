@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from headworks.connectors.device_lists import Row, further, pack, unpack
-from headworks.connectors.node_lists import sample_stages
-from headworks.connectors.table import SOURCES, parse_with_placeholders
+from headworks.connector_api.lists.device_lists import Row, further, pack, unpack
+from headworks.connector_api.lists.node_lists import sample_stages
+from headworks.connector_api.registry import SOURCES, parse_with_placeholders
 from headworks.model.devices import Labels
 from headworks.model.label_selectors import fits_labels, read_label
 from headworks.model.specs import TopicSpec, UnitSpec

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from headworks.connectors.table import SOURCES
+from headworks.connector_api.registry import SOURCES
 from headworks.model.device_readings import DeviceUpdate, LatestRecord
 from headworks.model.device_values import NUMERIC
 from headworks.model.devices import DeviceState

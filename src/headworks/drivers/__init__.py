@@ -1,6 +1,6 @@
 """The public interface for drivers of polled protocols. See docs/devices/drivers.md, and `testing.py` for tests."""
 
-from headworks.connectors.polling.driver import (
+from headworks.connector_api.polling.driver import (
     Bad,
     Device,
     DeviceUnavailable,

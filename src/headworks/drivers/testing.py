@@ -15,12 +15,12 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from typing import Any, ClassVar, Literal
 
-from headworks.connectors.polling.devices import parse_options, resolve_stage
-from headworks.connectors.polling.driver import Driver
-from headworks.connectors.polling.runtime.lines import DeviceState, PolledLine
+from headworks.connector_api.polling.devices import parse_options, resolve_stage
+from headworks.connector_api.polling.driver import Driver
 from headworks.drivers.faulty_relay import LOOPBACK, Fault, FaultyRelay, faulty_relay, unchanged
 from headworks.model.stages import Address, StageSpec
 from headworks.native import event_loop
+from headworks.stage.polling.lines import DeviceState, PolledLine
 
 __all__ = ["DriverContract"]
 

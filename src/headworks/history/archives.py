@@ -9,12 +9,13 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
-from headworks.connectors.archive_groups import archive_of
-from headworks.connectors.table import LOCAL_ARCHIVE_KINDS, TARGETS, parse_address
-from headworks.connectors.topic_archives import archive_targets, topic_archives
+from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS, TARGETS, parse_address
+from headworks.connector_api.topic_archives import archive_targets, topic_archives
 from headworks.errors import NotFound, Refused
-from headworks.extras import install_command, is_installed
+from headworks.extras import is_installed
 from headworks.foundation.durations import duration
+from headworks.foundation.installer import install_command
+from headworks.history.archive_groups import archive_of
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stages import Address, group_of, stage_in
 from headworks.names import short, split_app

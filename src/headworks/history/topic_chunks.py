@@ -19,8 +19,8 @@ from typing import Any
 
 import msgspec
 
-from headworks.connectors.archive_groups import archive_of
 from headworks.errors import Unavailable
+from headworks.history.archive_groups import archive_of
 from headworks.streams.client.dead_letters import Original, as_original, has_redriven, is_copy, original_of
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch, TopicPartition
 from headworks.streams.client.topic_lookup import partitions_of

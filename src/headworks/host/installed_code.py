@@ -24,7 +24,7 @@ BROKER = (
     "foundation/disk_space.py",
     "foundation/durations.py",
     "errors.py",
-    "extras.py",
+    "foundation/installer.py",
     "foundation/files.py",
     "home.py",
     "names.py",

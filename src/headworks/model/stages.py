@@ -54,7 +54,7 @@ class StateSpec(msgspec.Struct, frozen=True):
 
 
 class NodeLists(msgspec.Struct, frozen=True):
-    """How `hosts` and `tags` depend on the node; see `connectors/node_lists.py`."""
+    """How `hosts` and `tags` depend on the node; see `connector_api/lists/node_lists.py`."""
 
     devices_by: str = ""  # the variable whose value selects the rows: `BY_NODE` or a label; empty: all rows
     tags_by: str = ""
@@ -87,7 +87,7 @@ class StageSpec(msgspec.Struct, frozen=True):
     rule: Annotated[RuleSpec | None, Since("0.3.0", restarts=True, ignorable=False)] = None
     # a topic that also receives the unchanged payloads of a source that cannot be replayed
     raw: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
-    # the rows of these two lists, packed by `connectors/device_lists.py`
+    # the rows of these two lists, packed by `connector_api/lists/device_lists.py`
     devices: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
     tags: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
     units: Annotated[dict[str, str], Since("0.4.0", restarts=True, ignorable=True)] = {}  # of measurement, by field

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from headworks import extras
+from headworks.foundation import installer
 from headworks.foundation.outbound import Outbound
 from headworks.notifications.chat_text import inert
 from headworks.notifications.delivery import Undelivered
@@ -30,7 +31,7 @@ NETWORK_EVENTS = {"socket.connect", "socket.sendto", "socket.sendmsg", "subproce
 def send(url: str, alert: Alert, outbound: Outbound, timeout_s: float) -> None:
     """Make one attempt, with only titles and links: text messages and pagers have little room."""
     if not extras.is_installed("apprise"):
-        raise Undelivered("Apprise is not installed", hint=f"run `{extras.install_command('apprise')}`")
+        raise Undelivered("Apprise is not installed", hint=f"run `{installer.install_command('apprise')}`")
     items = [(item.title, item.link or "") for item in alert.items]
     request = json.dumps([url, f"{alert.platform}@{alert.host}", items, _notify_type(alert)]).encode()
     with tempfile.TemporaryDirectory() as directory:

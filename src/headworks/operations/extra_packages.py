@@ -1,4 +1,4 @@
-"""Installs missing extras into the environments that Headworks owns (`extras.owned_environment`).
+"""Installs missing extras into the environments that Headworks owns (`installer.owned_environment`).
 
 After `hw self-update`, a platform runs in another environment than the command, and both get the extra.
 """
@@ -20,6 +20,7 @@ from headworks.client.store_file import stored_units
 from headworks.config.needed_extras import TOLERATED, platform_extras, unit_extras
 from headworks.config.outbound import outbound_variables
 from headworks.errors import Error, Refused
+from headworks.foundation import installer
 from headworks.foundation.file_locks import locked
 from headworks.foundation.files import sync_file_system
 from headworks.home import Layout
@@ -42,7 +43,7 @@ def install_extras(report: Reporter, home: Path, needed: Collection[str]) -> Non
 def _install_for(report: Reporter, home: Path, needed: Collection[str], interpreters: Collection[str]) -> None:
     pythons = {_prefix(python): python for python in interpreters}
     for prefix, python in pythons.items() if needed else ():
-        environment = extras.owned_environment(prefix)
+        environment = installer.owned_environment(prefix)
         if environment is None or not _incomplete(python, needed):
             continue
         with locked(Path(prefix)):
@@ -65,7 +66,7 @@ def require_extras(report: Reporter, home: Path, needed: Collection[str], python
         message = (
             f"cannot switch versions: the configuration needs the {_phrase(missing)}, which {_prefix(python)} lacks"
         )
-        hint = f"run `{extras.install_command(','.join(missing), python)}`, and repeat this command"
+        hint = f"run `{installer.install_command(','.join(missing), python)}`, and repeat this command"
         raise Refused(message, hint=hint, code="missing_package")
 
 
@@ -108,11 +109,11 @@ def _incomplete(python: str, needed: Collection[str]) -> list[str]:
     return sorted({*_missing(python, needed), *interrupted})
 
 
-def _install(python: str, environment: extras.OwnedEnvironment, missing: Collection[str], home: Path) -> None:
+def _install(python: str, environment: installer.OwnedEnvironment, missing: Collection[str], home: Path) -> None:
     """scripts/environment reads the files `installed-EXTRA` when it rebuilds the environment of a clone."""
     prefix, names = Path(_prefix(python)), ",".join(missing)
     command = [python, "-I", "-m", "pip", "install", "--quiet", "--no-input", "--disable-pip-version-check"]
-    command += [*environment.pip_options, *extras.requirements(names)]
+    command += [*environment.pip_options, *installer.requirements(names)]
     env = {**os.environ, **outbound_variables(home, os.environ), "PIP_USER": "0"}
     for extra in missing:
         (prefix / f"installing-{extra}").touch()
@@ -129,7 +130,7 @@ def _install(python: str, environment: extras.OwnedEnvironment, missing: Collect
         has_failed, output = True, ["pip did not finish within 30 minutes"]
     if has_failed:
         _remove_additions(prefix, before)
-        hint = "\n".join([*output[-OUTPUT_LINES:], f"to retry by hand: {extras.install_command(names, python)}"])
+        hint = "\n".join([*output[-OUTPUT_LINES:], f"to retry by hand: {installer.install_command(names, python)}"])
         raise Refused(f"cannot install the {_phrase(missing)}", hint=hint, code="missing_package")
     sync_file_system(prefix)
     for extra in missing:

@@ -16,7 +16,7 @@ from headworks import plugins
 from headworks.client import Client, find_home, name_of
 from headworks.config.building.driver_checks import driver_objections
 from headworks.config.outbound import outbound_variables
-from headworks.connectors.table import driver_plugin_of
+from headworks.connector_api.registry import driver_plugin_of
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation.files import sync, sync_tree
 from headworks.home import Layout

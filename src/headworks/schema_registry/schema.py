@@ -9,8 +9,8 @@ from functools import cached_property
 from typing import Any, NamedTuple
 from uuid import UUID
 
-from headworks import extras
 from headworks.config.building.schema_evolution import unreadable_records
+from headworks.foundation import installer
 from headworks.model.record_schema import schema_fault
 from headworks.schema_registry.json_references import Bundle, UnknownReference
 
@@ -101,7 +101,9 @@ class Schema:
         try:
             from fastavro.schema import parse_schema
         except ImportError as error:
-            message = f"the package fastavro is not installed where the registry runs: {extras.install_command('avro')}"
+            message = (
+                f"the package fastavro is not installed where the registry runs: {installer.install_command('avro')}"
+            )
             raise InvalidSchema(message) from error
         named: dict[str, Any] = {}
         try:

@@ -14,6 +14,7 @@
     kafka/          topics, and live insertion, removal and reordering of stages
     databases/      what the connectors of all databases share
     capture/        captured changes in transforms
+    polling/        the poller of all polled protocols
     devices/        what the sources of all device protocols share
 
 Each target has its own delivery and position, so a slow target does not delay the others. Records and position are

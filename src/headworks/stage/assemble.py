@@ -13,10 +13,10 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
-from headworks.connectors.declaration import Connector
-from headworks.connectors.table import SOURCES, TARGETS, parse_address, write_interval_s
+from headworks.connector_api.declaration import Connector
+from headworks.connector_api.registry import SOURCES, TARGETS, parse_address, write_interval_s
 from headworks.errors import Refused
-from headworks.extras import install_command
+from headworks.foundation.installer import install_command
 from headworks.model.device_values import stage_zone
 from headworks.model.field_types import FieldTypes
 from headworks.model.stages import Address, StageSpec, group_of

@@ -11,7 +11,7 @@ import sys
 import msgspec
 
 from headworks import plugins
-from headworks.connectors.polling.devices import resolve_stage
+from headworks.connector_api.polling.devices import resolve_stage
 from headworks.errors import Error
 from headworks.model.stages import Address, StageSpec
 from headworks.stage.plugin_loading import load_driver

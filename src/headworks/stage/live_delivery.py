@@ -11,7 +11,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from headworks.connectors.declaration import COMMIT_INTERVAL_S
+from headworks.connector_api.declaration import COMMIT_INTERVAL_S
 from headworks.model.positions import Position
 from headworks.stage.delivery import Delivery
 from headworks.stage.devices.feed import DeviceFeed

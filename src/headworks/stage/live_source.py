@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 
-from headworks.connectors.table import commit_interval_s
+from headworks.connector_api.registry import commit_interval_s
 from headworks.errors import Error, Refused
 from headworks.foundation.durations import span
 from headworks.model.device_readings import SourceStatus

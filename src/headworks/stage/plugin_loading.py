@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Any
 
 from headworks import plugins
-from headworks.connectors.polling.addresses import DRIVER_NAME, SERVER_COLUMNS
-from headworks.connectors.polling.connector import POLLER_OPTIONS
-from headworks.connectors.polling.driver import Driver, DriverOption
+from headworks.connector_api.polling.addresses import DRIVER_NAME, SERVER_COLUMNS
+from headworks.connector_api.polling.connector import POLLER_OPTIONS
+from headworks.connector_api.polling.driver import Driver, DriverOption
 from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.model.stages import StageSpec
 from headworks.native import signals

@@ -16,7 +16,7 @@ from contextlib import closing
 
 import msgspec
 
-from headworks.connectors.table import parse_address
+from headworks.connector_api.registry import parse_address
 from headworks.errors import Error, Refused
 from headworks.model.report_limits import DETAIL_MAX
 from headworks.model.stages import ARCHIVE_BEHIND_STATUS, STAGE_VARIABLE, StageSpec, TargetState, group_of, stage_in

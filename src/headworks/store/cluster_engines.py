@@ -17,8 +17,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
-from headworks import extras
 from headworks.errors import Refused
+from headworks.foundation import installer
 from headworks.store.engine import Engine
 from headworks.store.prefixed import PrefixedEngine
 from headworks.store.store import Store
@@ -74,4 +74,4 @@ async def open_cluster(address: str, prefix: str, with_secrets: Callable[[str], 
 def _missing_package(scheme: str, extra: str, error: ImportError) -> Refused:
     package = (error.name or extra).partition(".")[0]
     message = f"cannot use {scheme}: the package {package} is not installed"
-    return Refused(message, hint=extras.install_command(extra), code="missing_package")
+    return Refused(message, hint=installer.install_command(extra), code="missing_package")

@@ -108,7 +108,7 @@ def _legacy_change(history: StageHistory, unit: UnitSpec) -> SourceChange | None
 
 
 def _source_parts(source: str) -> tuple[str, str]:
-    from headworks.connectors.table import parse_address, plain_table
+    from headworks.connector_api.registry import parse_address, plain_table
 
     try:
         address = parse_address(source)

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
-from headworks.connectors.declaration import UNRESOLVED
-from headworks.connectors.table import parse_address
+from headworks.connector_api.declaration import UNRESOLVED
+from headworks.connector_api.registry import parse_address
 from headworks.errors import Error
 from headworks.model.specs import PlatformSpec
 from headworks.model.stages import group_of, stage_in, stage_of_group, target_of_group

@@ -12,8 +12,8 @@ from typing import Any, ClassVar
 import pytest
 
 from headworks.client import Client
+from headworks.connector_api.lists.device_lists import pack
 from headworks.connectors.bacnet.runtime.driver import BacnetDriver
-from headworks.connectors.device_lists import pack
 from headworks.drivers.testing import DriverContract
 from headworks.errors import Unavailable
 from headworks.model.stages import StageSpec

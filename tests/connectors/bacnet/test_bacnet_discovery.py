@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from headworks.connector_api.discovery import Discovery, DiscoveryRequest, FoundPoint
+from headworks.connector_api.registry import parse_address
 from headworks.connectors.bacnet.runtime.discovery import discover
-from headworks.connectors.discovery import Discovery, DiscoveryRequest, FoundPoint
-from headworks.connectors.table import parse_address
 from headworks.errors import Refused, Unavailable
 from support.node_bacnet import NodeBacnet, fetch, node_bacnet
 from support.waiting import TIMEOUT_S

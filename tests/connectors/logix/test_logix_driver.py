@@ -8,13 +8,13 @@ from typing import ClassVar
 
 import pytest
 
-from headworks.connectors.discovery import DiscoveryRequest
+from headworks.connector_api.discovery import DiscoveryRequest
+from headworks.connector_api.registry import SOURCES, parse_address
 from headworks.connectors.logix import services
 from headworks.connectors.logix.runtime import link
 from headworks.connectors.logix.runtime.discovery import discover
 from headworks.connectors.logix.runtime.driver import LogixDriver
 from headworks.connectors.logix.tags import TagReading, parse_point
-from headworks.connectors.table import SOURCES, parse_address
 from headworks.drivers.testing import DriverContract
 from headworks.errors import Refused, Unavailable
 from support.cpppo_server import cpppo_server, front_of

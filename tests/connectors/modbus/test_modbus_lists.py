@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from headworks.connectors.device_lists import Row, pack
+from headworks.connector_api.lists.device_lists import Row, pack
 from headworks.model.positions import Position
 from headworks.model.stages import StageSpec
 from support.modbus import modbus_server

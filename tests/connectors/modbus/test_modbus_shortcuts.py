@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 from pymodbus.framer import FramerSocket
 from pymodbus.pdu import DecodePDU, register_message
 
+from headworks.connector_api.polling.driver import Point
+from headworks.connector_api.polling.fields import PolledField
 from headworks.connectors.modbus.fields import ORDERS, decoder_of, parse_field
 from headworks.connectors.modbus.runtime.tcp_link import registers_in, response_head
 from headworks.connectors.modbus.runtime.unit import ModbusUnit
 from headworks.connectors.modbus.scaling import ScaledField
-from headworks.connectors.polling.driver import Point
-from headworks.connectors.polling.fields import PolledField
 
 DIGITS = st.integers(-1000, 1000) | st.integers(-(10**40), 10**40)
 NUMBERS = st.builds(lambda digits, exponent: f"{digits}e{exponent}", DIGITS, st.integers(-6, 1) | st.integers(-119, 99))

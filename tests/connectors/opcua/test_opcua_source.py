@@ -15,7 +15,7 @@ import pytest
 from asyncua import ua
 from asyncua.crypto.permission_rules import User, UserRole
 
-from headworks.connectors.device_lists import pack
+from headworks.connector_api.lists.device_lists import pack
 from headworks.connectors.opcua.runtime.source import preview
 from headworks.errors import Unavailable
 from headworks.model.alert_rules import RuleSpec

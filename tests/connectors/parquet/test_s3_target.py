@@ -17,9 +17,9 @@ from typing import Any
 import pytest
 from obstore.store import S3Store
 
+from headworks.connector_api.registry import parse_address
 from headworks.connectors.parquet.runtime import s3_storage
 from headworks.connectors.parquet.runtime.bucket import Bucket
-from headworks.connectors.table import parse_address
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.history.coverage import Gap
 from headworks.history.files import file_index

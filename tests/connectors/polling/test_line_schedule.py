@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 
 import pytest
 
-from headworks.connectors.polling.line_schedule import LineSchedule
+from headworks.stage.polling.line_schedule import LineSchedule
 
 RESPONSE_S = 0.02
 

@@ -10,12 +10,12 @@ from fractions import Fraction
 
 import pytest
 
-from headworks.connectors.device_lists import pack
-from headworks.connectors.polling.devices import resolve_stage
-from headworks.connectors.polling.fields import PolledField, split_definition
-from headworks.connectors.polling.runtime.source import PolledSource
+from headworks.connector_api.lists.device_lists import pack
+from headworks.connector_api.polling.devices import resolve_stage
+from headworks.connector_api.polling.fields import PolledField, split_definition
 from headworks.drivers import Bad, Driver, DriverOption, Point, Suspect
 from headworks.model.stages import StageSpec
+from headworks.stage.polling.source import PolledSource
 from support.routes import route
 from support.waiting import wait_for
 
@@ -152,7 +152,7 @@ def test_a_column_that_could_select_another_device_is_refused(query, cells, prob
 
 
 def test_a_blocked_event_loop_is_reported(monkeypatch):
-    monkeypatch.setattr("headworks.connectors.polling.runtime.source.STALLED_S", 0.2)
+    monkeypatch.setattr("headworks.stage.polling.source.STALLED_S", 0.2)
     released = threading.Event()
     with closing(source_of(lambda _: released.wait() and {"a": 1})) as source:
         wait_for(lambda: not source.receive(0.1) and "stalled" in source.warning)

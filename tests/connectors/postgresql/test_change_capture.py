@@ -17,7 +17,7 @@ import psycopg
 import pytest
 from msgspec.structs import replace
 
-from headworks.connectors.claims import Claim
+from headworks.connector_api.claims import Claim
 from headworks.connectors.postgresql.runtime import capture_source, pgoutput
 from headworks.errors import Conflict, Denied, Refused, Unavailable
 from headworks.model.positions import Position

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from headworks.config.reading.diagnostics import ConfigError
-from headworks.connectors.device_lists import unpack
+from headworks.connector_api.lists.device_lists import unpack
 from headworks.connectors.s7.variables import parse_point
 from support.config import loaded_from
 from support.workbooks import sheet_xml, workbook

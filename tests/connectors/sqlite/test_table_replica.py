@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from headworks.connectors.claims import Claim, digest
+from headworks.connector_api.claims import Claim, digest
+from headworks.connector_api.registry import SOURCES, TARGETS, parse_address
 from headworks.connectors.postgresql.runtime.capture_records import RecordEncoder, as_last
 from headworks.connectors.postgresql.runtime.captured_tables import CapturedColumn, CapturedTable, CapturedTables
-from headworks.connectors.table import SOURCES, TARGETS, parse_address
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.model.field_types import INT64, TEXT, FieldType
 from headworks.model.positions import Position

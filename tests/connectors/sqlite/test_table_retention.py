@@ -8,8 +8,8 @@ from contextlib import closing
 
 import pytest
 
-from headworks.connectors.claims import Claim
-from headworks.connectors.table import TARGETS, parse_address
+from headworks.connector_api.claims import Claim
+from headworks.connector_api.registry import TARGETS, parse_address
 from headworks.foundation.timeline import timeline_of
 from headworks.model.positions import Position
 from headworks.stage.databases import table_retention

@@ -19,7 +19,7 @@ import psycopg
 import pyarrow.parquet as pq
 import pytest
 
-from headworks.connectors.table import SOURCES, TARGETS, parse_address
+from headworks.connector_api.registry import SOURCES, TARGETS, parse_address
 from headworks.errors import Conflict, Unavailable
 from headworks.model.positions import Position
 from headworks.model.stages import StageSpec

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from headworks.config.outbound import store_outbound
 from headworks.config.recipes.pins import PinnedPrograms
+from headworks.connector_api.registry import parse_address
 from headworks.connectors.http.runtime.endpoint import HttpEndpoint
 from headworks.connectors.parquet.runtime.bucket import Bucket
-from headworks.connectors.table import parse_address
 from headworks.errors import Unavailable
 from headworks.home import Layout
 from headworks.model.specs import OutboundSettings

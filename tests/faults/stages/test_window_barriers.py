@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from headworks.connectors.table import parse_address
+from headworks.connector_api.registry import parse_address
 from headworks.errors import Conflict, Refused
 from headworks.model.stages import StageSpec, group_of, is_topic
 from headworks.operations.topics.redrive import RedriveOptions, redrive_records

@@ -8,9 +8,9 @@ from contextlib import suppress
 
 import pytest
 
-from headworks.connectors.csv_files.layout import CsvOptions
 from headworks.errors import Refused
 from headworks.operations.topics.csv_import import CsvTable
+from headworks.tabular.layout import CsvOptions
 
 
 def parse(content, **options):

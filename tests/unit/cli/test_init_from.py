@@ -10,12 +10,13 @@ import pytest
 
 from headworks import extras
 from headworks.config import load
-from headworks.connectors.device_lists import unpack
-from headworks.connectors.discovery import FoundPoint
+from headworks.connector_api.discovery import FoundPoint
+from headworks.connector_api.lists.device_lists import unpack
+from headworks.connector_api.registry import parse_address
 from headworks.connectors.mqtt.declaration import filters_in, overlap
 from headworks.connectors.mqtt.runtime.discovery import group_by_kind
-from headworks.connectors.table import parse_address
 from headworks.errors import Refused
+from headworks.foundation import installer
 from headworks.operations.first_chart.device_url import lacks_password, parse_url, with_password, without_passwords
 from headworks.operations.first_chart.drafting import InitOrder, draft_platform
 from headworks.operations.first_chart.panels import Chart, FirstReading, choose_charts
@@ -63,11 +64,11 @@ def test_a_prompted_password_is_encoded_and_certificates_are_absolute() -> None:
 
 
 def test_a_missing_extra_gets_the_usual_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(extras.OPT_OUT, "0")
+    monkeypatch.setenv(installer.OPT_OUT, "0")
     monkeypatch.setattr(extras, "is_installed", lambda _: False)
     with pytest.raises(Refused, match="the extra `opcua` is not installed") as refusal:
         draft_platform(print, InitOrder("opc.tcp://127.0.0.1:1", None, 1, "plant", tmp_path, tmp_path))
-    assert refusal.value.hint == extras.install_command("opcua")
+    assert refusal.value.hint == installer.install_command("opcua")
 
 
 def test_errors_in_a_given_list_name_its_lines(tmp_path: Path) -> None:

@@ -10,9 +10,9 @@ import pytest
 
 from headworks.config.planning import plan
 from headworks.config.reading.diagnostics import ConfigError
-from headworks.connectors.device_lists import unpack
+from headworks.connector_api.lists.device_lists import unpack
+from headworks.connector_api.registry import parse_address
 from headworks.connectors.modbus.addresses import device_address
-from headworks.connectors.table import parse_address
 from support.config import loaded_from
 
 HOSTS = 'from: "modbus://*:503/4", fields: {level: coil 0}, hosts: "csv:list.csv"'

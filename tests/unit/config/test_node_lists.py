@@ -9,7 +9,7 @@ import pytest
 
 from headworks.config import ConfigError, RunFacts, expand_unit
 from headworks.config.deployed_app import PlatformContext
-from headworks.connectors.device_lists import unpack
+from headworks.connector_api.lists.device_lists import unpack
 from headworks.devices.labels import topic_labels
 from headworks.errors import Refused
 from headworks.home import Layout

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from headworks.config.reading.diagnostics import ConfigError
-from headworks.connectors.device_lists import unpack
-from headworks.connectors.list_files.findings import GROUPS_MAX, Findings
-from headworks.connectors.list_files.reading import read_list
+from headworks.connector_api.lists.device_lists import unpack
+from headworks.connector_api.lists.findings import GROUPS_MAX, Findings
+from headworks.connector_api.lists.reading import read_list
+from headworks.connector_api.polling import lists as generic
 from headworks.connectors.modbus.lists import TAGS
-from headworks.connectors.polling import lists as generic
 from headworks.model.stages import Address
 from support.config import loaded_from
 from support.workbooks import sheet_xml, workbook

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from headworks.connectors.device_lists import pack
+from headworks.connector_api.lists.device_lists import pack
 from headworks.core.notification_routes import withheld
 from headworks.devices.labels import RecordSelector, label_candidates, topic_labels
 from headworks.errors import Refused

@@ -16,8 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from headworks.connectors.archive_files import is_archive_scratch
-from headworks.connectors.claims import Claim
+from headworks.connector_api.claims import Claim
 from headworks.connectors.parquet.runtime import maintenance
 from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.connectors.parquet.runtime.target import ParquetTarget
@@ -25,6 +24,7 @@ from headworks.errors import Corrupt, Unavailable
 from headworks.foundation.file_locks import locked
 from headworks.foundation.timeline import Sample, advance
 from headworks.history.files import day_files, due_files, external_sort, file_index, merging
+from headworks.history.files.auxiliary_files import is_archive_scratch
 from headworks.history.files.due_files import expired_files, next_merge
 from headworks.history.files.file_index import FileIndex
 from headworks.history.files.file_names import DAY_MS, day_of

@@ -13,13 +13,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from headworks.connectors.csv_files.columns import Column
-from headworks.connectors.csv_files.layout import CsvOptions
 from headworks.errors import Refused
 from headworks.operations.exports import cells
 from headworks.operations.exports.readings import Exports
 from headworks.operations.exports.shapes import ExportOptions
 from headworks.operations.topics.csv_import import CsvTable
+from headworks.tabular.columns import Column
+from headworks.tabular.layout import CsvOptions
 from support.history import rows_of
 
 BERLIN, T, T_MS = ZoneInfo("Europe/Berlin"), "2026-03-02 01:00", 1_772_409_600_000

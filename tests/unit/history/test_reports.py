@@ -6,7 +6,7 @@ from itertools import pairwise, product
 
 import pytest
 
-from headworks.connectors.device_lists import pack
+from headworks.connector_api.lists.device_lists import pack
 from headworks.devices.labels import TopicLabels
 from headworks.errors import Refused
 from headworks.history.changes.edits import RowSelection, Update

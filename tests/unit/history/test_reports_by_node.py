@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from headworks.connectors.device_lists import pack
+from headworks.connector_api.lists.device_lists import pack
 from headworks.devices.labels import TopicLabels
 from support.reports import DAY, HOUR, MemoryCache, cells_of, local, measure, report_of
 

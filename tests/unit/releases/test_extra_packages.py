@@ -17,6 +17,7 @@ from headworks import extras
 from headworks.config import load
 from headworks.config.needed_extras import platform_extras
 from headworks.errors import Refused
+from headworks.foundation import installer
 from headworks.home import Layout
 from headworks.operations.extra_packages import install_extras, require_extras
 from headworks.system.health.sources.missing_extras import extra_conditions
@@ -31,7 +32,7 @@ def prefix(tmp_path):
     (next(prefix.glob("lib/*/site-packages")) / "pip").symlink_to(Path(find_spec("pip").origin).parent)
     (prefix / "wheels").mkdir()
     (prefix / "lock").write_text("paho-mqtt==2.1\n")
-    (prefix / extras.OWNED_FILE).write_text('{"wheels": "wheels", "constraints": "lock"}')
+    (prefix / installer.OWNED_FILE).write_text('{"wheels": "wheels", "constraints": "lock"}')
     versions.mkdir(parents=True)
     record = {"current": 1, "versions": [{"number": 1, "python": f"{prefix}/bin/python"}]}
     (versions / "versions.json").write_text(json.dumps(record))
@@ -56,7 +57,7 @@ def test_the_locked_version_is_installed_once_even_after_an_incomplete_attempt(p
 
 
 def test_an_extra_that_released_versions_did_not_require_only_warns(prefix, tmp_path, monkeypatch):
-    (prefix / extras.OWNED_FILE).write_text("{}")
+    (prefix / installer.OWNED_FILE).write_text("{}")
     monkeypatch.setenv("PIP_NO_INDEX", "1")
     messages = []
     install_extras(lambda text, *_: messages.append(text), tmp_path, ["redis"])
@@ -83,7 +84,7 @@ def test_a_removed_extra_is_a_fault_unless_the_units_have_it(tmp_path, monkeypat
 
 def test_an_update_is_refused_until_the_user_has_followed_its_hint(prefix, tmp_path, monkeypatch):
     add_wheels(prefix)
-    monkeypatch.setenv(extras.OPT_OUT, "0")
+    monkeypatch.setenv(installer.OPT_OUT, "0")
     with pytest.raises(Refused, match="needs the extra `mqtt`") as refused:
         require_extras(print, tmp_path, ["mqtt"], f"{prefix}/bin/python")
     subprocess.run(refused.value.hint.split("`")[1], shell=True, check=True)
@@ -97,13 +98,13 @@ def test_the_target_of_a_rollback_gets_the_extras(prefix, tmp_path):
 
 
 def test_the_users_own_environment_is_left_alone(prefix, tmp_path):
-    (prefix / extras.OWNED_FILE).unlink()
+    (prefix / installer.OWNED_FILE).unlink()
     install_extras(pytest.fail, tmp_path, ["mqtt"])
     assert not list(prefix.glob("install*"))
 
 
 def test_no_hint_installs_the_name_headworks():
-    assert all(extras.requirements(extra) for extra in extras.all_extras())
+    assert all(installer.requirements(extra) for extra in extras.all_extras())
     sources = Path(headworks.__file__).parent.rglob("*.py")
     assert not [path for path in sources if re.search(r"pip install '?headworks", path.read_text())]
 
@@ -112,7 +113,7 @@ def test_the_hint_of_a_unit_names_the_environment_of_headworks(tmp_path, monkeyp
     (tmp_path / "first").mkdir()
     (tmp_path / "first/hw").symlink_to("/tools/bin/hw")
     monkeypatch.setattr(sys, "executable", f"{tmp_path}/first/python")
-    assert "/tools/bin/python -m pip install 'paho-mqtt" in extras.install_command("mqtt")
+    assert "/tools/bin/python -m pip install 'paho-mqtt" in installer.install_command("mqtt")
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from headworks.config.reading.diagnostics import ConfigError
+from headworks.connector_api.lists.device_lists import unpack
 from headworks.connectors.bacnet.objects import ObjectId, parse_point
 from headworks.connectors.bacnet.runtime.messages import Property, Reference, Response, decode
 from headworks.connectors.bacnet.runtime.source import ReportedUnits
-from headworks.connectors.device_lists import unpack
 from headworks.model.stages import StageSpec
 from support.config import loaded_from
 

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from headworks.config import load
-from headworks.connectors.declaration import Option
-from headworks.connectors.table import DECLARATIONS, EXTRAS, SOURCES, TARGETS, connectors_of
-from headworks.connectors.versions import used_features
+from headworks.connector_api.declaration import Option
+from headworks.connector_api.registry import DECLARATIONS, EXTRAS, SOURCES, TARGETS, connectors_of
+from headworks.connector_api.versions import used_features
 from headworks.model.compatibility import UsedSetting
 from headworks.model.home_format import FORMATS
 from headworks.model.stages import StageSpec
@@ -23,7 +23,7 @@ from support.tidy import ROOT
 
 PACKAGES = [Path(str(module.__file__)).parent for module in DECLARATIONS]
 NEW_DECLARATION = """
-from headworks.connectors.declaration import Connector, Option, Problem, Scheme, any_text, split_path
+from headworks.connector_api.declaration import Connector, Option, Problem, Scheme, any_text, split_path
 from headworks.model.stages import Address
 
 def parse(text, declared):

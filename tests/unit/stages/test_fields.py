@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 import pytest
 import yaml
 
-from headworks.connectors.fields import parse_rule
+from headworks.connector_api.fields import parse_rule
 from headworks.connectors.http.runtime.json_bodies import FORM, records_in
 from headworks.errors import Refused
 from headworks.model.field_types import fits

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from headworks.connector_api.registry import TARGETS, parse_address
 from headworks.connectors.http.runtime.influx import InfluxBodies, with_default_precision
-from headworks.connectors.table import TARGETS, parse_address
 from headworks.errors import Refused
 from headworks.model.field_types import FLOAT64
 from headworks.records.typed_records import types_header

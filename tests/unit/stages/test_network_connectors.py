@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from headworks import extras
+from headworks.connector_api.registry import SOURCES, TARGETS, commit_interval_s, local_path, parse_address
 from headworks.connectors.http.runtime.endpoint import retry_after_s
 from headworks.connectors.http.runtime.json_bodies import records_in
-from headworks.connectors.table import SOURCES, TARGETS, commit_interval_s, local_path, parse_address
 from headworks.errors import Refused
 from support.config import loaded_from
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from headworks.connectors.claims import Claim, Slot
+from headworks.connector_api.claims import Claim, Slot
 from headworks.errors import Refused
 from headworks.model.positions import Position
 from headworks.model.specs import UnitSpec

@@ -14,7 +14,7 @@ from headworks.cli.options import output_options
 from headworks.cli.text import Display
 from headworks.client import Answer
 from headworks.client.responses import Config
-from headworks.connectors.table import shown_address
+from headworks.connector_api.registry import shown_address
 from headworks.model.stages import without_topic_options
 from headworks.names import short
 

@@ -24,8 +24,9 @@ from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.find_home import home_named, home_of, known_homes, name_of
 from headworks.config.reading.locate import FILE_NAME, FILE_NAMES
-from headworks.connectors.discovery import WAIT_S, WAIT_S_MAX
+from headworks.connector_api.discovery import WAIT_S, WAIT_S_MAX
 from headworks.errors import Conflict
+from headworks.foundation import installer
 from headworks.foundation.control_characters import escape_controls, json_text
 from headworks.foundation.files import sync_tree
 from headworks.native import IS_WINDOWS
@@ -259,7 +260,7 @@ def missing(example: Example) -> list[str]:
 
 def _installation(needed: Iterable[str]) -> list[str]:
     absent = [extra for extra in needed if not extras.is_available(extra)]
-    return [extras.install_command(",".join(absent))] if absent else []
+    return [installer.install_command(",".join(absent))] if absent else []
 
 
 def _list(response: Answer, display: Display) -> list[str]:

@@ -166,8 +166,8 @@ def produce(cli: CliContext, /, name: str, values: tuple[str, ...], **choice: An
     becomes a JSON object, and nothing is written unless the whole file is valid.
     """
     from headworks.cli.topics.records import write_records
-    from headworks.connectors.csv_files.layout import CsvOptions
     from headworks.operations.topics.csv_import import import_csv
+    from headworks.tabular.layout import CsvOptions
 
     options = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})
     if not choice["csv_file"] and options != CsvOptions():

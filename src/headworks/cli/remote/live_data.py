@@ -37,7 +37,7 @@ class LiveData:
 
 def stage_paths(unit: UnitSpec) -> Iterator[str]:
     """The databases and archives that a stage reads or writes, relative to its directory. Lookups are not data."""
-    from headworks.connectors.table import local_path
+    from headworks.connector_api.registry import local_path
 
     for address in (unit.stage.source, *unit.stage.targets) if unit.stage else ():
         expanded = re.sub(r"\$\{([^}]*)\}", lambda reference: unit.vars.get(reference[1], reference[0]), address)

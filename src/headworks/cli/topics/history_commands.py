@@ -120,11 +120,11 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
     from headworks.cli.query_extra import require_query_extra
 
     require_query_extra(cli, "load the files")
-    from headworks.connectors.csv_files.layout import CsvOptions
     from headworks.history.changes.load import Load
     from headworks.operations.exports.readings import Exports
     from headworks.operations.exports.shapes import ExportOptions
     from headworks.operations.listener import ThrottledProgress
+    from headworks.tabular.layout import CsvOptions
 
     zone, progress = history_zone(cli), ThrottledProgress(cli.message)
     choice["csv"] = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})

@@ -18,7 +18,7 @@ from headworks.cli.topics.records import line_of, print_records
 from headworks.client import find_home
 from headworks.config.reading.applied_from import applied_from
 from headworks.config.reading.variables import escape
-from headworks.connectors.table import SOURCES, parse_address
+from headworks.connector_api.registry import SOURCES, parse_address
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.foundation.sizes import pluralize
 from headworks.model.specs import TopicSpec

@@ -50,7 +50,7 @@ def recompute(
     Runs a time range through the applied stage and all stages after it, and replaces that range in their tables and
     archives. The live stages keep running. Topics stay unchanged, and no alarm or message is sent again.
     """
-    from headworks.connectors.table import shown_address
+    from headworks.connector_api.registry import shown_address
     from headworks.operations.recompute import procedure
     from headworks.operations.recompute.chain import Order
 

@@ -11,8 +11,8 @@ from collections.abc import Callable, Collection, Iterator
 from pathlib import PurePath
 
 from headworks.config.secrets import referenced_secrets
-from headworks.connectors.declaration import Connector
-from headworks.connectors.table import SOURCES, TARGETS, connector_by_prefix, parse_address
+from headworks.connector_api.declaration import Connector
+from headworks.connector_api.registry import SOURCES, TARGETS, connector_by_prefix, parse_address
 from headworks.model.offsite import RECIPE
 from headworks.model.releases import OF_FILES
 from headworks.model.specs import PlatformSpec, UnitSpec

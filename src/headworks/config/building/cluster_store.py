@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 from urllib.parse import parse_qs
 
-from headworks import extras
 from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
 from headworks.config.reading.variables import late_references
 from headworks.config.secrets import private_problem, secret_hint, secret_problem
 from headworks.config.store_address import address_problems, missing_client
+from headworks.foundation import installer
 
 KEY_PATH = ("engines", "store")
 
@@ -26,7 +26,7 @@ def build_store(declared: Declared, written: str, checks: Checks) -> str:
         declared.refuse(KEY_PATH, message, hint)
         return address
     declared.deprecate_tls_options(KEY_PATH, parse_qs(address.partition("?")[2]))
-    if checks.machine and (missing := missing_client(address)) and not extras.can_install():
+    if checks.machine and (missing := missing_client(address)) and not installer.can_install():
         declared.refuse(KEY_PATH, *missing)
     if checks.home is not None:
         for kind, name in late_references(address):

@@ -1,4 +1,4 @@
-"""Reads and validates the keys of a stage that describe devices. Read next: `connectors/device_lists.py`."""
+"""Reads and validates the keys of a stage that describe devices. Read next: `connector_api/lists/device_lists.py`."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from headworks.config.building.declared import Declared
 from headworks.config.building.list_files import Rows, report
 from headworks.config.building.node_lists import AssignedRows, check_variables, read_assigned
 from headworks.config.schema.stages import Stage
-from headworks.connectors.declaration import Connector
-from headworks.connectors.device_lists import DEVICES_MAX, UNIT_CHARS_MAX, Row, further, pack
-from headworks.connectors.list_files.findings import Finding, Findings
-from headworks.connectors.list_formats import HostsFormat, check_other_columns
-from headworks.connectors.node_lists import ASSIGNED, VARIABLE_COLUMNS, grouped, with_placeholders
-from headworks.connectors.table import SOURCES
+from headworks.connector_api.declaration import Connector
+from headworks.connector_api.lists.device_lists import DEVICES_MAX, UNIT_CHARS_MAX, Row, further, pack
+from headworks.connector_api.lists.findings import Finding, Findings
+from headworks.connector_api.lists.formats import HostsFormat, check_other_columns
+from headworks.connector_api.lists.node_lists import ASSIGNED, VARIABLE_COLUMNS, grouped, with_placeholders
+from headworks.connector_api.registry import SOURCES
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
 from headworks.model.stages import BY_NODE, ONLY_CHANGES, Address, NodeLists

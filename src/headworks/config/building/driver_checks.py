@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from headworks import plugins
-from headworks.connectors.declaration import FieldProblem, unresolved_options
-from headworks.connectors.node_lists import sample_stages
-from headworks.connectors.table import driver_plugin_of, parse_with_placeholders
+from headworks.connector_api.declaration import FieldProblem, unresolved_options
+from headworks.connector_api.lists.node_lists import sample_stages
+from headworks.connector_api.registry import driver_plugin_of, parse_with_placeholders
 from headworks.errors import NotFound, Unavailable
 from headworks.model.stages import StageSpec
 from headworks.native.accounts import effective_uid

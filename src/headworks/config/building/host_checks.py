@@ -28,8 +28,9 @@ from headworks.config.needed_extras import TOLERATED, declared_extras
 from headworks.config.reading.variables import late_references, secrets_in
 from headworks.config.run_environment import Finder, ProgramFinder, search_path, user_path
 from headworks.config.secrets import secret_hint, secret_problem
-from headworks.connectors.table import driver_plugin_of
+from headworks.connector_api.registry import driver_plugin_of
 from headworks.errors import Error, NotFound, Unavailable
+from headworks.foundation import installer
 from headworks.foundation.procfs import CGROUP_V2_HINT, has_cgroup_v2
 from headworks.model.containers import ENTRYPOINT
 from headworks.model.replication import Definition, ReplicaMember
@@ -135,7 +136,7 @@ def _report_extras(missing: list[tuple[Declared, str, str]]) -> None:
     names = ",".join(sorted({extra for _, _, extra in missing}))
     for declared, key, extra in missing:
         report = declared.warn if extra in TOLERATED else declared.refuse
-        report((key,), f"the extra `{extra}` is not installed", extras.install_command(names))
+        report((key,), f"the extra `{extra}` is not installed", installer.install_command(names))
 
 
 def _check_stage_files(declared: Declared, spec: UnitSpec) -> None:
@@ -286,7 +287,7 @@ def _check_smoke_tests(declared: Declared, spec: UnitSpec, *, has_java: bool) ->
             hint = "run `apt install default-jre-headless`, or set JAVA_HOME in `env:`"
             declared.refuse(("upgrade", "smoke", index, "jmx"), "`jmx` requires `java`, which was not found", hint)
         if test.kind == "sql" and test.address.startswith("postgres") and not extras.is_available("postgresql"):
-            hint = extras.install_command("postgresql")
+            hint = installer.install_command("postgresql")
             declared.refuse(("upgrade", "smoke", index, "sql"), "the PostgreSQL driver is not installed", hint)
 
 

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.variable_scopes import text_of
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode
-from headworks.connectors.declaration import Connector
-from headworks.connectors.table import SOURCES, connector_by_prefix
+from headworks.connector_api.declaration import Connector
+from headworks.connector_api.registry import SOURCES, connector_by_prefix
 from headworks.native import IS_WINDOWS, SYSTEM_NAME
 from headworks.native.files import is_valid_name
 from headworks.portability import linux_only

@@ -1,4 +1,4 @@
-"""Opens a list of devices, tags or keys, and reports its problems. Read next: `connectors/list_files/`."""
+"""Opens a list of devices, tags or keys, and reports its problems. Read next: `connector_api/lists/`."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from urllib.parse import unquote
 
 from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.reading.regular_files import read_regular_file
-from headworks.connectors.declaration import choice, file_path, split_path
-from headworks.connectors.device_lists import Row
-from headworks.connectors.list_files.findings import Finding, Findings
-from headworks.connectors.list_formats import ListFormat
-from headworks.connectors.lookups import LOOKUPS
+from headworks.connector_api.declaration import choice, file_path, split_path
+from headworks.connector_api.lists.device_lists import Row
+from headworks.connector_api.lists.findings import Finding, Findings
+from headworks.connector_api.lists.formats import ListFormat
+from headworks.connector_api.lookups import LOOKUPS
 from headworks.errors import Refused
 from headworks.model.stages import Address
 
@@ -34,8 +34,8 @@ def read_rows(
     string_column: str = "",
 ) -> Rows | None:
     """The result of `validate`, or None after reporting errors. Raises Refused if the file cannot be opened."""
-    from headworks.connectors.list_files.literal import read_literally
-    from headworks.connectors.list_files.reading import read_list
+    from headworks.connector_api.lists.literal import read_literally
+    from headworks.connector_api.lists.reading import read_list
 
     address = _file_address(text, list_format)
     if string_column:

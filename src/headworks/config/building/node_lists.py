@@ -1,6 +1,6 @@
 """Reads the lists of a stage that differ between nodes, by the option `node_column` or a variable in their path.
 
-Called by `device_lists.py`. Read next: `connectors/node_lists.py`.
+Called by `device_lists.py`. Read next: `connector_api/lists/node_lists.py`.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from headworks.config.building.declared import Declared
 from headworks.config.building.list_files import Rows, read_rows
 from headworks.config.node_values import is_node_variable, references
 from headworks.config.reading.variables import VariableError
-from headworks.connectors.declaration import file_path, split_options
-from headworks.connectors.device_lists import Row
-from headworks.connectors.list_files.findings import Findings
-from headworks.connectors.list_files.titles import OTHER, normal_title
-from headworks.connectors.list_formats import ListFormat
-from headworks.connectors.node_lists import ASSIGNED, VARIABLE_COLUMNS, with_values
+from headworks.connector_api.declaration import file_path, split_options
+from headworks.connector_api.lists.device_lists import Row
+from headworks.connector_api.lists.findings import Findings
+from headworks.connector_api.lists.formats import ListFormat
+from headworks.connector_api.lists.node_lists import ASSIGNED, VARIABLE_COLUMNS, with_values
+from headworks.connector_api.lists.titles import OTHER, normal_title
 from headworks.errors import Refused
 from headworks.model.edge_access import NODE_VARIABLE
 from headworks.model.limits import NODE_NAME

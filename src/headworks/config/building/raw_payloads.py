@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from headworks.config.building.declared import Declared
-from headworks.connectors.table import SOURCES, parse_with_placeholders
+from headworks.connector_api.registry import SOURCES, parse_with_placeholders
 from headworks.model.specs import TopicSpec
 from headworks.model.stages import StageSpec
 

@@ -11,9 +11,9 @@ from headworks.config.building.alerts import destination_url
 from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.building.list_files import Rows, read_rows
 from headworks.config.schema.reports import ReportMeasure, ReportSettings
-from headworks.connectors.device_lists import UNIT_CHARS_MAX, pack
-from headworks.connectors.list_files.findings import Findings
-from headworks.connectors.list_formats import ListFormat
+from headworks.connector_api.lists.device_lists import UNIT_CHARS_MAX, pack
+from headworks.connector_api.lists.findings import Findings
+from headworks.connector_api.lists.formats import ListFormat
 from headworks.errors import Refused
 from headworks.model.dashboards import DECIMALS_MAX
 from headworks.model.limits import NAME

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.config.building.declared import Declared
-from headworks.connectors.table import SOURCES, connector_by_prefix, parse_with_placeholders
+from headworks.connector_api.registry import SOURCES, connector_by_prefix, parse_with_placeholders
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import StageSpec
 

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from headworks.config.building.declared import Declared
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage
-from headworks.connectors.declaration import UNRESOLVED
-from headworks.connectors.lookups import LOOKUPS, parse_lookup
+from headworks.connector_api.declaration import UNRESOLVED
+from headworks.connector_api.lookups import LOOKUPS, parse_lookup
 from headworks.model.origin import QUALIFIED_KEY_SQL
 from headworks.model.specs import TopicSpec
 from headworks.model.stages import StageSpec

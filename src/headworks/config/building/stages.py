@@ -23,9 +23,15 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import VariableError, expand
 from headworks.config.schema.stages import Stage
-from headworks.connectors.declaration import COMMIT_INTERVAL_S, unresolved_options
-from headworks.connectors.fields import check_fields
-from headworks.connectors.table import SOURCES, TARGETS, connector_by_prefix, parse_address, parse_with_placeholders
+from headworks.connector_api.declaration import COMMIT_INTERVAL_S, unresolved_options
+from headworks.connector_api.fields import check_fields
+from headworks.connector_api.registry import (
+    SOURCES,
+    TARGETS,
+    connector_by_prefix,
+    parse_address,
+    parse_with_placeholders,
+)
 from headworks.errors import Error
 from headworks.foundation.durations import duration_text
 from headworks.model.limits import ARGUMENT_BYTES_MAX, NAME

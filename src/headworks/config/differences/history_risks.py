@@ -7,8 +7,8 @@ from pathlib import PurePath
 
 from msgspec.structs import replace
 
-from headworks.connectors.table import LOCAL_ARCHIVE_KINDS
-from headworks.connectors.topic_archives import topic_archives
+from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS
+from headworks.connector_api.topic_archives import topic_archives
 from headworks.model.changes import SettingChange
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import Address, is_topic

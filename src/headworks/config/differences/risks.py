@@ -10,7 +10,7 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from headworks.config.differences.limits import Limits
-from headworks.connectors.table import SCHEMES
+from headworks.connector_api.registry import SCHEMES
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
 from headworks.model.alerts import SEVERITIES

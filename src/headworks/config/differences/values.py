@@ -15,8 +15,8 @@ import msgspec
 from msgspec import Struct
 
 from headworks.config.reading.value_parsers import size_text
-from headworks.connectors.device_lists import unpack
-from headworks.connectors.node_lists import rows_by_name
+from headworks.connector_api.lists.device_lists import unpack
+from headworks.connector_api.lists.node_lists import rows_by_name
 from headworks.foundation.durations import duration_text
 from headworks.model.placement import NodeChoice
 from headworks.model.stages import ONLY_CHANGES

@@ -13,9 +13,9 @@ from headworks.config.building.placement import EVERY
 from headworks.config.reading.layers import MAIN
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage
-from headworks.connectors.declaration import split_options
-from headworks.connectors.table import SOURCES, connector_by_prefix
-from headworks.connectors.table_sources import CAPTURE
+from headworks.connector_api.declaration import split_options
+from headworks.connector_api.registry import SOURCES, connector_by_prefix
+from headworks.connector_api.table_sources import CAPTURE
 from headworks.model.bindings import bound
 from headworks.model.provisions import REPLICATED, Binding, Client, Provision
 from headworks.model.releases import OF_PLATFORM

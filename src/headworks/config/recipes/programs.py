@@ -25,6 +25,7 @@ from headworks.config.recipes.versions import major, reported_version
 from headworks.config.schema.field_types import Constant
 from headworks.config.schema.section import Section
 from headworks.errors import NotFound, Refused
+from headworks.foundation import installer
 from headworks.native.programs import find_program
 
 PACKAGE = re.compile(r"[a-z0-9_][a-z0-9_.-]{0,63}(=[0-9][0-9a-z._]{0,31})?")
@@ -192,7 +193,7 @@ def check_extra(programs: Programs, checks: Checks) -> None:
         raise Refused(f"Headworks has no extra `{programs.extra}`", hint=f"available: {', '.join(extras.all_extras())}")
     is_usable = extras.is_available if programs.extra == "patroni" else extras.is_installed  # see `unit_extras`
     if programs.extra and checks.machine and not is_usable(programs.extra):
-        hint = f"run `{extras.install_command(programs.extra)}` on each of its nodes"
+        hint = f"run `{installer.install_command(programs.extra)}` on each of its nodes"
         raise Refused(f"the service needs the extra `{programs.extra}`", hint=hint)
 
 

@@ -14,8 +14,8 @@ from headworks.config.schema.field_types import Boolean, Command, Constant, Dura
 from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.units import Service
-from headworks.connectors.declaration import Connector
-from headworks.connectors.table import SOURCES, TARGETS
+from headworks.connector_api.declaration import Connector
+from headworks.connector_api.registry import SOURCES, TARGETS
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import UPSTREAM_TIMEOUT_S, LateRecords, PayloadFormat, StageSpec, Start, StateSpec
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from headworks.connector_api.declaration import Problem
+from headworks.connector_api.polling.addresses import is_list
+from headworks.connector_api.polling.builtin_drivers import BuiltinDriver
+from headworks.connector_api.polling.connector import POLLER_OPTIONS
 from headworks.connectors.bacnet.lists import HOST_TITLES, TAGS, locate
 from headworks.connectors.bacnet.objects import parse_point
 from headworks.connectors.bacnet.options import DRIVER_OPTIONS, PORT
-from headworks.connectors.declaration import Problem
-from headworks.connectors.polling.addresses import is_list
-from headworks.connectors.polling.builtin_drivers import BuiltinDriver
-from headworks.connectors.polling.connector import POLLER_OPTIONS
 from headworks.model.stages import Address
 
 _SOURCE = BuiltinDriver(

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Hashable
 from dataclasses import replace
 
+from headworks.connector_api.lists.device_lists import Row
+from headworks.connector_api.polling import lists
+from headworks.connector_api.polling.addresses import listed_server
 from headworks.connectors.bacnet.options import DEVICE_OPTIONS, DRIVER_OPTIONS, PORT, station_of
-from headworks.connectors.device_lists import Row
-from headworks.connectors.polling import lists
-from headworks.connectors.polling.addresses import listed_server
 from headworks.errors import Refused
 from headworks.model.stages import Address
 

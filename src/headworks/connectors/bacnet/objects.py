@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from headworks.connectors.polling.driver import Point
+from headworks.connector_api.polling.driver import Point
 
 WILDCARD_INSTANCE = (1 << 22) - 1  # no object has it; a device takes it for its own instance
 FLAGS = ("in-alarm", "fault", "overridden", "out-of-service")  # in the order of their bits

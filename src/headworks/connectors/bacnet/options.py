@@ -8,8 +8,8 @@ from functools import partial
 from ipaddress import IPv4Address
 from typing import Any, NamedTuple
 
+from headworks.connector_api.polling.builtin_drivers import DocumentedOption, integer_up_to
 from headworks.connectors.bacnet.objects import FLAGS, WILDCARD_INSTANCE
-from headworks.connectors.polling.builtin_drivers import DocumentedOption, integer_up_to
 
 PORT = 47808
 PORT_MAX = 65535

@@ -8,7 +8,7 @@ from functools import partial
 from itertools import combinations
 from urllib.parse import unquote
 
-from headworks.connectors.declaration import (
+from headworks.connector_api.declaration import (
     COMMIT_INTERVAL_S,
     UNRESOLVED,
     Connector,
@@ -21,7 +21,7 @@ from headworks.connectors.declaration import (
     interval,
     split_path,
 )
-from headworks.connectors.servers import TLS_OPTIONS, server_problem
+from headworks.connector_api.servers import TLS_OPTIONS, server_problem
 from headworks.foundation.durations import duration
 from headworks.model.stages import Address
 

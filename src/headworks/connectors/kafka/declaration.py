@@ -8,27 +8,20 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
-from headworks.connectors.declaration import (
+from headworks.connector_api.declaration import (
     UNRESOLVED,
     Connector,
     Problem,
     Scheme,
     split_options,
-    split_path,
 )
+from headworks.connector_api.topics import TOPIC, TOPIC_SLOTS
 from headworks.model.stages import Address, is_topic
 from headworks.streams.kafka.connection import CHECK_HOST, MECHANISMS, PROPERTIES, PROTOCOL, PROTOCOLS, settings_in
 
 KAFKA_PORT = 9092
 CODECS = ("gzip", "zstd", "lz4", "snappy", "none")
 SETTINGS = (PROTOCOL, CHECK_HOST, *PROPERTIES.values())  # passed to librdkafka
-
-
-def _parse_topic(text: str, declared: Collection[str]) -> Address:
-    name, options = split_path(text, declared, "a topic")
-    if not is_topic(name):
-        raise ValueError(f"`{name}` is not a valid topic name")
-    return Address("topic", "", name, options)
 
 
 def _codec(value: str) -> Problem | None:
@@ -68,9 +61,7 @@ def _validate_connection(address: Address) -> Problem | None:
     return Problem(f"SASL authentication requires `{missing[0]}`", f"add `&{missing[0]}=…`") if missing else None
 
 
-_SLOTS = "headworks.stage.positions.topic_slots:TopicSlots"
-TOPIC = Scheme("topic", "a topic", _parse_topic, slots=_SLOTS, form="NAME")
-KAFKA = Scheme("kafka", "Kafka", _parse_kafka, extra="kafka", slots=_SLOTS, form="kafka://HOST:PORT/TOPIC")
+KAFKA = Scheme("kafka", "Kafka", _parse_kafka, extra="kafka", slots=TOPIC_SLOTS, form="kafka://HOST:PORT/TOPIC")
 _GUARANTEE = "exactly once, within the topic's retention"
 SOURCES = (
     Connector(TOPIC, "headworks.stage.kafka.topics:create_source", guarantee=_GUARANTEE),

@@ -10,15 +10,15 @@ import re
 from dataclasses import replace
 from functools import partial
 
-from headworks.connectors.logix.tags import parse_point
-from headworks.connectors.polling.builtin_drivers import (
+from headworks.connector_api.polling.builtin_drivers import (
     ENCODING,
     BuiltinDriver,
     DocumentedOption,
     integer_up_to,
     one_of,
 )
-from headworks.connectors.polling.connector import POLLER_OPTIONS
+from headworks.connector_api.polling.connector import POLLER_OPTIONS
+from headworks.connectors.logix.tags import parse_point
 
 MICRO800 = "micro800"
 BACKPLANE = 1  # the port of a module that leads to its chassis

@@ -10,8 +10,8 @@ import re
 import struct
 from typing import NamedTuple
 
-from headworks.connectors.float32 import float32_text
-from headworks.connectors.polling.driver import Bad, Point, Result
+from headworks.connector_api.float32 import float32_text
+from headworks.connector_api.polling.driver import Bad, Point, Result
 
 NAME_CHARS_MAX = 200  # so that a request fits the smallest connection
 INDEX_MAX = (1 << 32) - 1

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from headworks.connectors.declaration import Problem
-from headworks.connectors.device_lists import Row
-from headworks.connectors.polling.addresses import listed_server
+from headworks.connector_api.declaration import Problem
+from headworks.connector_api.lists.device_lists import Row
+from headworks.connector_api.polling.addresses import listed_server
 from headworks.errors import Refused
 from headworks.model.stages import Address
 

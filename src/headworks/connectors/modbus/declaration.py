@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from urllib.parse import unquote
 
-from headworks.connectors.declaration import (
+from headworks.connector_api.declaration import (
     FieldProblem,
     Option,
     Problem,
@@ -15,6 +15,9 @@ from headworks.connectors.declaration import (
     choice,
     split_path,
 )
+from headworks.connector_api.polling.addresses import has_valid_server, is_list
+from headworks.connector_api.polling.connector import POLLER_OPTIONS, duration_up_to, polled_source
+from headworks.connector_api.polling.fields import FIELDS_MAX
 from headworks.connectors.modbus.addresses import check_integer, is_serial, units_of
 from headworks.connectors.modbus.fields import (
     COUNT_MAX,
@@ -25,9 +28,6 @@ from headworks.connectors.modbus.fields import (
     parse_field,
 )
 from headworks.connectors.modbus.lists import HOSTS, TAGS
-from headworks.connectors.polling.addresses import has_valid_server, is_list
-from headworks.connectors.polling.connector import POLLER_OPTIONS, duration_up_to, polled_source
-from headworks.connectors.polling.fields import FIELDS_MAX
 from headworks.model.stages import Address
 
 NUMBERS_WARNED = 3  # 40001 to 40003; the readings of SunSpec and SMA devices really have higher addresses

@@ -10,10 +10,17 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import NamedTuple
 
-from headworks.connectors.float32 import float32_text
+from headworks.connector_api.float32 import float32_text
+from headworks.connector_api.polling.driver import Bad, Point, Result, Suspect
+from headworks.connector_api.polling.fields import (
+    FIELDS_MAX,
+    NUMBER,
+    PolledField,
+    Reading,
+    check_field_name,
+    scaling_in,
+)
 from headworks.connectors.modbus.scaling import ScaledField
-from headworks.connectors.polling.driver import Bad, Point, Result, Suspect
-from headworks.connectors.polling.fields import FIELDS_MAX, NUMBER, PolledField, Reading, check_field_name, scaling_in
 
 GAP = 20  # unused addresses that a request spans by default
 EXPONENT_MAX = 10  # of a SunSpec scale factor

@@ -10,9 +10,9 @@ import re
 from collections.abc import Collection
 from typing import NamedTuple
 
-from headworks.connectors.device_lists import Row
-from headworks.connectors.list_files.titles import is_hex_title
-from headworks.connectors.list_formats import ListTable
+from headworks.connector_api.lists.device_lists import Row
+from headworks.connector_api.lists.formats import ListTable
+from headworks.connector_api.lists.titles import is_hex_title
 from headworks.errors import Refused
 
 MODICON = "modicon"

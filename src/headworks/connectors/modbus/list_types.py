@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from decimal import Decimal
 from itertools import pairwise
 
-from headworks.connectors.device_lists import Row, plain_cell
-from headworks.connectors.list_formats import ListTable
+from headworks.connector_api.lists.device_lists import Row, plain_cell
+from headworks.connector_api.lists.formats import ListTable
 from headworks.connectors.modbus.fields import BIT_TABLES, FORMATS, ORDERS
 from headworks.errors import Refused
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from headworks.connectors.device_lists import DEVICE_COLUMNS, Row
-from headworks.connectors.list_formats import HostsFormat, ListTable, Lookalike, TagsFormat
+from headworks.connector_api.lists.device_lists import DEVICE_COLUMNS, Row
+from headworks.connector_api.lists.formats import HostsFormat, ListTable, Lookalike, TagsFormat
+from headworks.connector_api.polling.addresses import is_list
+from headworks.connector_api.polling.fields import RESERVED
+from headworks.connector_api.polling.lists import scaling_words
 from headworks.connectors.modbus.addresses import device_address
 from headworks.connectors.modbus.fields import COUNT_MAX
 from headworks.connectors.modbus.list_addresses import MODICON, resolve_addresses
-from headworks.connectors.polling.addresses import is_list
-from headworks.connectors.polling.fields import RESERVED
-from headworks.connectors.polling.lists import scaling_words
 
 _UNIT_ID_TITLES = ("unitid", "slave", "slave_id", "slaveid", "unit")
 _REGISTER_TITLES = {

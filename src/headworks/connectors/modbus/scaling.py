@@ -5,8 +5,8 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Any
 
-from headworks.connectors.polling.driver import Point
-from headworks.connectors.polling.fields import PolledField, Reading
+from headworks.connector_api.polling.driver import Point
+from headworks.connector_api.polling.fields import PolledField, Reading
 from headworks.model.field_types import FLOAT64
 
 EXACT_LIMIT = 10**28  # up to here, the default context of `Decimal` does not round either

@@ -8,7 +8,7 @@ from functools import partial
 from itertools import combinations
 from urllib.parse import unquote
 
-from headworks.connectors.declaration import (
+from headworks.connector_api.declaration import (
     COMMIT_INTERVAL_S,
     Connector,
     Option,
@@ -19,7 +19,7 @@ from headworks.connectors.declaration import (
     choice,
     split_path,
 )
-from headworks.connectors.servers import TLS_OPTIONS, server_problem
+from headworks.connector_api.servers import TLS_OPTIONS, server_problem
 from headworks.model.stages import Address
 
 FILTER_BYTES_MAX = 512  # of all filters, which are stored with the position

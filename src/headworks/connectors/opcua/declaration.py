@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 
-from headworks.connectors.declaration import (
+from headworks.connector_api.declaration import (
     COMMIT_INTERVAL_S,
     Connector,
     FieldProblem,
@@ -18,9 +18,9 @@ from headworks.connectors.declaration import (
     interval,
     split_path,
 )
-from headworks.connectors.device_lists import TAGS_MAX
+from headworks.connector_api.lists.device_lists import TAGS_MAX
+from headworks.connector_api.servers import file_name, server_problem
 from headworks.connectors.opcua.lists import TAGS
-from headworks.connectors.servers import file_name, server_problem
 from headworks.foundation.durations import duration
 from headworks.model.stages import Address
 

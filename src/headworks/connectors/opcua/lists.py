@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Sequence
 
-from headworks.connectors.device_lists import NODE_COLUMNS, Row, further
-from headworks.connectors.list_formats import TagsFormat, check_other_columns
+from headworks.connector_api.lists.device_lists import NODE_COLUMNS, Row, further
+from headworks.connector_api.lists.formats import TagsFormat, check_other_columns
 from headworks.errors import Refused
 from headworks.model.stages import Address
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from headworks.connectors.declaration import (
+from headworks.connector_api.declaration import (
     Connector,
     Option,
     Scheme,

@@ -6,9 +6,9 @@ import re
 from collections.abc import Collection
 from urllib.parse import unquote
 
-from headworks.connectors.declaration import Connector, Option, OptionCheck, Problem, Scheme, interval, split_path
-from headworks.connectors.retention import check_retention
-from headworks.connectors.servers import file_name, server_problem
+from headworks.connector_api.declaration import Connector, Option, OptionCheck, Problem, Scheme, interval, split_path
+from headworks.connector_api.retention import check_retention
+from headworks.connector_api.servers import file_name, server_problem
 from headworks.model.stages import Address
 
 PREFIX_BYTES_MAX = 512  # S3 allows 1,024 for a whole key

@@ -10,11 +10,11 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from urllib.parse import unquote
 
-from headworks.connectors.declaration import FieldProblem, Problem, Scheme, split_options
-from headworks.connectors.polling.addresses import DRIVER_NAME, has_valid_server, is_list
-from headworks.connectors.polling.connector import polled_source
-from headworks.connectors.polling.fields import FIELDS_MAX, check_field_name, split_definition
-from headworks.connectors.polling.lists import hosts_format
+from headworks.connector_api.declaration import FieldProblem, Problem, Scheme, split_options
+from headworks.connector_api.polling.addresses import DRIVER_NAME, has_valid_server, is_list
+from headworks.connector_api.polling.connector import polled_source
+from headworks.connector_api.polling.fields import FIELDS_MAX, check_field_name, split_definition
+from headworks.connector_api.polling.lists import hosts_format
 from headworks.model.stages import Address
 
 _FORMS = "plugin:DRIVER://HOST:PORT or plugin:DRIVER:/dev/ttyUSB0"

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
-from headworks.connectors import table_sources, table_targets
-from headworks.connectors.declaration import Connector, Problem, Scheme, choice, split_options
-from headworks.connectors.table_sources import CAPTURE, TABLES, TABLES_MAX, key_columns
-from headworks.connectors.table_targets import NANOSECONDS, epoch_units
+from headworks.connector_api import table_sources, table_targets
+from headworks.connector_api.declaration import Connector, Problem, Scheme, choice, split_options
+from headworks.connector_api.table_sources import CAPTURE, TABLES, TABLES_MAX, key_columns
+from headworks.connector_api.table_targets import NANOSECONDS, epoch_units
 from headworks.model.stages import Address
 
 _LOOPBACK = re.compile(r"^(127\.0\.0\.1|\[::1\])(?=:|$)")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from headworks.connectors.polling.builtin_drivers import (
+from headworks.connector_api.polling.builtin_drivers import (
     ENCODING,
     BuiltinDriver,
     DocumentedOption,

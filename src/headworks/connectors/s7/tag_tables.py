@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from headworks.connectors.list_formats import ListTable
-from headworks.connectors.polling import lists
+from headworks.connector_api.lists.formats import ListTable
+from headworks.connector_api.polling import lists
 from headworks.connectors.s7.variables import UnsupportedVariableError, parse_point
 
 

@@ -9,8 +9,8 @@ import re
 import struct
 from typing import NamedTuple
 
-from headworks.connectors.float32 import float32_text
-from headworks.connectors.polling.driver import Bad, Point, Result
+from headworks.connector_api.float32 import float32_text
+from headworks.connector_api.polling.driver import Bad, Point, Result
 
 DATA_BLOCK = "DB"
 BLOCK_MAX = OFFSET_MAX = 65_535

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from headworks.connectors import table_sources, table_targets
-from headworks.connectors.declaration import Connector, Scheme, file_path, split_path
+from headworks.connector_api import table_sources, table_targets
+from headworks.connector_api.declaration import Connector, Scheme, file_path, split_path
 from headworks.model.stages import Address
 
 

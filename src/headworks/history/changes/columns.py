@@ -14,7 +14,7 @@ from contextlib import suppress
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headworks.connectors.fields import ARRIVAL
+from headworks.connector_api.fields import ARRIVAL
 from headworks.errors import Refused
 from headworks.history.database import RowDatabase
 from headworks.history.files.odd_values import ODD_VALUES_OF

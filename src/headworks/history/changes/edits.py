@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol
 
 import pyarrow as pa
 
-from headworks.connectors.fields import field_type
+from headworks.connector_api.fields import field_type
 from headworks.errors import Refused
 from headworks.history.changes.columns import reading_fields
 from headworks.history.changes.reconciling import RANK, Reconciler, describe_cell

@@ -4,7 +4,7 @@
     archive+2026-03-02-000000001.parquet    merged rows of one UTC day, sorted by key and time
     archive+recomputed-000000043.parquet    results of `hw stage recompute`
 
-Other writers of the same stage add a tag to the prefix (`connectors/claims.py`).
+Other writers of the same stage add a tag to the prefix (`connector_api/claims.py`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from datetime import date, timedelta
 from typing import NamedTuple
 
-from headworks.connectors.claims import TAG
+from headworks.connector_api.claims import TAG
 
 RECOMPUTED = "+recomputed"
 DAY_MS = 86_400_000

@@ -6,7 +6,7 @@ from collections import Counter
 from decimal import Decimal
 from typing import Any
 
-from headworks.connectors.fields import NUMBER_KINDS
+from headworks.connector_api.fields import NUMBER_KINDS
 from headworks.model.device_values import is_placeholder, number_or_text
 from headworks.model.field_types import BOOLEAN, FieldType
 

@@ -9,10 +9,10 @@ from typing import NamedTuple, Protocol
 
 import pyarrow.parquet as pq
 
-from headworks.connectors.archive_files import ARCHIVE_INDEX
-from headworks.connectors.claims import Claim, Slot
+from headworks.connector_api.claims import Claim, Slot
 from headworks.foundation import files
 from headworks.foundation.file_locks import locked
+from headworks.history.files.auxiliary_files import ARCHIVE_INDEX
 from headworks.history.files.file_names import FileName, stage_names, tags_after
 from headworks.history.files.rewrite import Rewrite
 

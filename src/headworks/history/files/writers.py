@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from headworks.connectors.claims import TAG
+from headworks.connector_api.claims import TAG
 from headworks.history.files.file_names import RECOMPUTED
 from headworks.history.files.storage import Storage, StoredFile
 from headworks.model.stages import stage_of_group

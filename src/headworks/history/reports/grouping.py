@@ -12,8 +12,8 @@ from functools import cache
 
 import msgspec
 
-from headworks.connectors.device_lists import unpack
-from headworks.connectors.list_files.titles import normal_title
+from headworks.connector_api.lists.device_lists import unpack
+from headworks.connector_api.lists.titles import normal_title
 from headworks.devices.labels import TopicLabels, label_text
 from headworks.history.reports.readings import KeyFilter
 from headworks.model.devices import Labels

@@ -15,7 +15,7 @@ from pathlib import Path
 from headworks.config.env_files import env_files_of
 from headworks.config.reading.applied_from import applied_from
 from headworks.config.reading.variables import late_references
-from headworks.connectors.declaration import file_path
+from headworks.connector_api.declaration import file_path
 from headworks.foundation.sizes import size
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec

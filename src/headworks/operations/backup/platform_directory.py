@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from headworks.config.reading.applied_from import applied_from
-from headworks.connectors.archive_files import is_archive_scratch
+from headworks.history.files.auxiliary_files import is_archive_scratch
 from headworks.home import Layout
 from headworks.model.offsite import offsite_settings
 from headworks.model.state import State

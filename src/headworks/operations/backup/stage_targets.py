@@ -6,7 +6,7 @@ import os
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from headworks.connectors.table import TARGETS, connector_by_prefix, local_path
+from headworks.connector_api.registry import TARGETS, connector_by_prefix, local_path
 from headworks.errors import Error
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stages import stage_in

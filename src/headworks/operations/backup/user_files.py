@@ -20,7 +20,7 @@ from contextlib import closing, suppress
 from itertools import filterfalse
 from pathlib import Path
 
-from headworks.connectors.archive_files import is_archive_scratch
+from headworks.history.files.auxiliary_files import is_archive_scratch
 from headworks.history.files.backup_listing import is_immutable
 from headworks.home import Layout
 from headworks.host.containers.file_agent import OWNERS

@@ -15,7 +15,8 @@ from headworks.client import Client
 from headworks.client.store_file import stored_units
 from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Refused
-from headworks.extras import install_command, is_installed
+from headworks.extras import is_installed
+from headworks.foundation.installer import install_command
 from headworks.home import Layout
 from headworks.model.reports import ReportSpec
 from headworks.native.programs import lower_priority

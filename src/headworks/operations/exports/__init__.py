@@ -6,5 +6,5 @@ times.py     parses their times
 shapes.py    finds the key and the fields in either layout
 values.py    gives each field its type
 
-Layouts, number formats and `--field` are those of `hw topic produce --csv`: see `connectors/csv_files/`.
+Layouts, number formats and `--field` are those of `hw topic produce --csv`: see `tabular/`.
 """

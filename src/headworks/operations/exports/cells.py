@@ -18,10 +18,10 @@ import pyarrow.compute as pc
 import pyarrow.csv as arrow_csv
 import pyarrow.parquet as pq
 
-from headworks.connectors.csv_files.decoding import FALLBACK, detect_encoding
-from headworks.connectors.csv_files.layout import LINE_CHARACTERS_MAX, TOTAL, CsvOptions, detect_layout, read_rows
 from headworks.errors import Refused
 from headworks.history.files.backup_listing import MAGIC
+from headworks.tabular.decoding import FALLBACK, detect_encoding
+from headworks.tabular.layout import LINE_CHARACTERS_MAX, TOTAL, CsvOptions, detect_layout, read_rows
 
 CHUNK_CHARACTERS, CHUNK_CELLS = 8 << 20, 400_000
 COLUMNS_MAX = 20_000

@@ -13,8 +13,7 @@ from typing import IO
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headworks.connectors.csv_files.repeated_hour import RepeatedTime, RowOrder, resolve_repeated
-from headworks.connectors.fields import FieldRule, parse_rule
+from headworks.connector_api.fields import FieldRule, parse_rule
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
@@ -26,6 +25,7 @@ from headworks.operations.exports.cells import CsvCells, ParquetCells, open_cell
 from headworks.operations.exports.shapes import ExportOptions, ExportShape, Frame
 from headworks.operations.exports.times import TimeParser
 from headworks.operations.exports.values import FieldReader, NumberFormat
+from headworks.tabular.repeated_hour import RepeatedTime, RowOrder, resolve_repeated
 
 REPEATED_ROWS_MAX = 500_000  # they wait in memory for the end of the file
 

@@ -14,11 +14,11 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headworks.connectors.csv_files.layout import CsvOptions
-from headworks.connectors.fields import FieldRule
+from headworks.connector_api.fields import FieldRule
 from headworks.errors import Refused
 from headworks.history.changes.columns import COLUMNS_MAX
 from headworks.model.device_values import example
+from headworks.tabular.layout import CsvOptions
 
 VALUE = "value"  # the field of a signal whose name is only a key
 SIGNAL_CHARS_MAX, WILDCARDS_MAX = 300, 3

@@ -16,15 +16,15 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headworks.connectors.csv_files.columns import IDENTIFIER, MISSING, notation_hint, possible_numbers
-from headworks.connectors.csv_files.layout import CsvOptions
-from headworks.connectors.fields import FieldRule
+from headworks.connector_api.fields import FieldRule
 from headworks.errors import Refused
 from headworks.history.files.parquet_columns import arrow_type_of, storage_type
 from headworks.model.device_values import PLACEHOLDERS, example
 from headworks.model.field_types import FLOAT64, TEXT
 from headworks.operations.exports.cells import cast_at_once
 from headworks.stage.transforms.field_values import Converter
+from headworks.tabular.columns import IDENTIFIER, MISSING, notation_hint, possible_numbers
+from headworks.tabular.layout import CsvOptions
 
 SAMPLE_CELLS = 2000
 _MISSING = MISSING | PLACEHOLDERS

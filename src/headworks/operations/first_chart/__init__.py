@@ -6,5 +6,5 @@ tag_lists.py       writes the discovered points as a list, or takes the user's l
 panels.py          chooses the charts from the first readings
 platform_text.py   writes platform.yaml
 
-Connectors take part through `connectors/discovery.py`. Everything that a device sends is untrusted text.
+Connectors take part through `connector_api/discovery.py`. Everything that a device sends is untrusted text.
 """

@@ -11,9 +11,9 @@ from urllib.parse import quote, unquote
 from headworks.config.importers.merging import free_name
 from headworks.config.inline_secrets import has_literal_password, mask_value
 from headworks.config.reading.variables import escape
-from headworks.connectors.declaration import Connector
-from headworks.connectors.servers import file_name
-from headworks.connectors.table import SOURCES, connector_by_prefix, parse_address
+from headworks.connector_api.declaration import Connector
+from headworks.connector_api.registry import SOURCES, connector_by_prefix, parse_address
+from headworks.connector_api.servers import file_name
 from headworks.errors import Refused
 from headworks.model.stages import Address
 

@@ -22,11 +22,12 @@ from headworks.config.importers.merging import free_name, plain_name
 from headworks.config.needed_extras import platform_extras
 from headworks.config.reading.locate import FILE_NAME
 from headworks.config.secret_files import SecretFiles, check_value
-from headworks.connectors.device_lists import unpack
-from headworks.connectors.discovery import Discovery, DiscoveryRequest, FoundDevice
-from headworks.connectors.fields import ARRIVAL
-from headworks.connectors.table import SOURCES, parse_address
+from headworks.connector_api.discovery import Discovery, DiscoveryRequest, FoundDevice
+from headworks.connector_api.fields import ARRIVAL
+from headworks.connector_api.lists.device_lists import unpack
+from headworks.connector_api.registry import SOURCES, parse_address
 from headworks.errors import Error, NotFound, Refused
+from headworks.foundation import installer
 from headworks.model.secrets import next_version
 from headworks.native.private_directories import make_private_directory
 from headworks.operations.extra_packages import install_extras
@@ -118,7 +119,7 @@ def _require_extras(report: Reporter, url: DeviceUrl, home: Path) -> None:
     install_extras(report, home, needed)
     if missing := [extra for extra in needed if not extras.is_installed(extra)]:
         message = f"cannot use {url.connector.scheme.title}: the extra `{missing[0]}` is not installed"
-        raise Refused(message, hint=extras.install_command(",".join(missing)), code="missing_package")
+        raise Refused(message, hint=installer.install_command(",".join(missing)), code="missing_package")
 
 
 def _discovered_stages(

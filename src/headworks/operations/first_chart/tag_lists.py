@@ -12,13 +12,13 @@ from urllib.parse import quote
 
 from headworks.config.building.list_files import FILE_BYTES_MAX
 from headworks.config.reading.regular_files import read_regular_file
-from headworks.connectors.declaration import Connector
-from headworks.connectors.device_lists import UNIT_CHARS_MAX
-from headworks.connectors.discovery import FoundPoint
-from headworks.connectors.list_files.findings import Findings
-from headworks.connectors.list_files.names import NAME_CHARS_MAX, identifier
-from headworks.connectors.list_files.reading import read_list
-from headworks.connectors.list_formats import TagsFormat
+from headworks.connector_api.declaration import Connector
+from headworks.connector_api.discovery import FoundPoint
+from headworks.connector_api.lists.device_lists import UNIT_CHARS_MAX
+from headworks.connector_api.lists.findings import Findings
+from headworks.connector_api.lists.formats import TagsFormat
+from headworks.connector_api.lists.names import NAME_CHARS_MAX, identifier
+from headworks.connector_api.lists.reading import read_list
 from headworks.errors import Refused
 from headworks.foundation.spreadsheet_text import escape_formula
 from headworks.model.stages import Address

@@ -12,7 +12,8 @@ import msgspec
 from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.errors import Error, Refused
-from headworks.extras import install_command, is_installed
+from headworks.extras import is_installed
+from headworks.foundation.installer import install_command
 from headworks.model.alert_rules import rule_unit
 from headworks.model.reports import ReportSpec
 from headworks.model.stage_graph import reachable

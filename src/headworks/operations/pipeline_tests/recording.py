@@ -7,7 +7,7 @@ from itertools import islice
 from pathlib import Path
 from pkgutil import resolve_name
 
-from headworks.connectors.lookups import LOOKUPS, parse_lookup
+from headworks.connector_api.lookups import LOOKUPS, parse_lookup
 from headworks.errors import Refused
 from headworks.foundation import files
 from headworks.names import short

@@ -20,7 +20,7 @@ from headworks.config.deployed_app import APP_FILES, PlatformContext, app_name, 
 from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.layers import read_app
 from headworks.config.run_environment import RunFacts, expand_unit
-from headworks.connectors.declaration import UNRESOLVED
+from headworks.connector_api.declaration import UNRESOLVED
 from headworks.home import apps_directory
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
 from headworks.model.stages import StageSpec, stage_in

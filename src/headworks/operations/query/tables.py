@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.client import Client
-from headworks.connectors.table import ARCHIVE_KINDS
+from headworks.connector_api.registry import ARCHIVE_KINDS
 from headworks.errors import Corrupt, NotFound
 from headworks.foundation.sizes import pluralize
 from headworks.history.archives import ParquetArchive, archive_stages, required_archive

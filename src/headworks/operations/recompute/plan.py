@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from headworks.connectors.table import SOURCES, TARGETS, parse_address, shown_address
+from headworks.connector_api.registry import SOURCES, TARGETS, parse_address, shown_address
 from headworks.errors import NotFound, Refused
 from headworks.model.stage_graph import downstream, reachable
 from headworks.model.stages import StageSpec, without_topic_options

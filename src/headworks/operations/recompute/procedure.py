@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from headworks.client import Answer, Client
 from headworks.config.run_environment import Launch
-from headworks.connectors.table import LOCAL_ARCHIVE_KINDS, parse_address
+from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS, parse_address
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation import files
 from headworks.history.archives import archive_stages, corrected_periods

@@ -15,7 +15,7 @@ from headworks.config.node_values import Lookup, embed_in_address, embed_in_sql,
 from headworks.config.reading.variables import Embed, Reference, VariableError, expand
 from headworks.config.secret_files import SecretFiles
 from headworks.config.secrets import referenced_secrets
-from headworks.connectors.node_lists import assigned_nodes
+from headworks.connector_api.lists.node_lists import assigned_nodes
 from headworks.core.releases.upgrade_waves import needs
 from headworks.errors import Refused
 from headworks.model.releases import is_release_task

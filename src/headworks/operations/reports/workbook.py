@@ -14,7 +14,8 @@ from functools import cache
 from typing import Any
 
 from headworks.errors import Refused
-from headworks.extras import install_command, is_installed
+from headworks.extras import is_installed
+from headworks.foundation.installer import install_command
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.table import Table
 from headworks.operations.reports.display import decimals_of, has_only_dates, heading, range_text

@@ -22,8 +22,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from headworks.errors import Refused
-from headworks.extras import OWNED_FILE
 from headworks.foundation import files
+from headworks.foundation.installer import OWNED_FILE
 from headworks.host.empty_files import was_emptied
 from headworks.host.unit_python import MADE_BY_UPGRADE
 from headworks.model.releases import OF_PLATFORM

@@ -18,11 +18,7 @@ from typing import IO, Any
 
 from headworks.client import Client
 from headworks.client.responses import Topics
-from headworks.connectors.csv_files.columns import Column, resolve_types
-from headworks.connectors.csv_files.decoding import FALLBACK, detect_encoding
-from headworks.connectors.csv_files.layout import CsvOptions, detect_layout
-from headworks.connectors.csv_files.repeated_hour import RepeatedTime, RowOrder, resolve_repeated
-from headworks.connectors.fields import TIMESTAMPTZ
+from headworks.connector_api.fields import TIMESTAMPTZ
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
@@ -38,6 +34,10 @@ from headworks.stage.transforms.fields import Interpreter
 from headworks.streams.client import dead_letters
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
+from headworks.tabular.columns import Column, resolve_types
+from headworks.tabular.decoding import FALLBACK, detect_encoding
+from headworks.tabular.layout import CsvOptions, detect_layout
+from headworks.tabular.repeated_hour import RepeatedTime, RowOrder, resolve_repeated
 
 RECORD_BYTES_MAX = 1_000_000  # below Kafka's default message size limit
 BATCH_BYTES = 400_000

@@ -12,7 +12,7 @@ import msgspec
 
 from headworks.client import Answer, Client
 from headworks.client.changes import author_of
-from headworks.connectors.table import TARGETS, connectors_of
+from headworks.connector_api.registry import TARGETS, connectors_of
 from headworks.errors import Denied, Refused
 from headworks.history.archives import ParquetArchive, required_archive
 from headworks.history.changes.editor import ChangeOrder, HistoryEditor

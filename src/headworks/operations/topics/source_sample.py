@@ -7,7 +7,7 @@ from contextlib import closing
 from pkgutil import resolve_name
 from typing import cast
 
-from headworks.connectors.table import SOURCES, parse_address, shown_address
+from headworks.connector_api.registry import SOURCES, parse_address, shown_address
 from headworks.errors import Refused
 from headworks.model.stages import StageSpec
 from headworks.stage.assemble import routes_of, source_of

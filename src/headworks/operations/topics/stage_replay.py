@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from headworks.client import Answer, Client, name_of
 from headworks.config.run_environment import Launch
-from headworks.connectors.table import SOURCES, parse_address, parse_with_placeholders, shown_address
-from headworks.connectors.table_targets import is_table_pattern
+from headworks.connector_api.registry import SOURCES, parse_address, parse_with_placeholders, shown_address
+from headworks.connector_api.table_targets import is_table_pattern
 from headworks.errors import Error, NotFound, Refused, from_dict
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage_graph import reachable

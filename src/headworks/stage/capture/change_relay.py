@@ -15,7 +15,7 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from headworks.connectors.table_targets import is_table_pattern, source_table
+from headworks.connector_api.table_targets import is_table_pattern, source_table
 from headworks.errors import Conflict
 from headworks.model.stages import Address, StageSpec
 from headworks.records.captured_changes import (

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from headworks.connectors.claims import digest
+from headworks.connector_api.claims import digest
 from headworks.errors import Error
 from headworks.model.stages import MIXED_QUERIES, QUERY_FACT
 from headworks.records.captured_changes import change_of

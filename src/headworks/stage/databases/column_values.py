@@ -14,7 +14,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, NamedTuple
 
-from headworks.connectors.table_targets import NANOSECONDS
+from headworks.connector_api.table_targets import NANOSECONDS
 from headworks.errors import Refused
 from headworks.model.field_types import BYTES, FLOAT64, FieldType, coerce, fits
 from headworks.records.typed_records import DOUBLE_DIGITS, field_text

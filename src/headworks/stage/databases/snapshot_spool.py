@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from headworks.connectors.claims import digest
+from headworks.connector_api.claims import digest
 from headworks.errors import Denied
 from headworks.model.field_types import BYTES, JSON, JSON_NULL, FieldType
 from headworks.records.typed_records import parse_types, raw_types

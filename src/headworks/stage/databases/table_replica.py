@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import chain, groupby
 
-from headworks.connectors.table_targets import FROM_SOURCE, is_table_pattern
+from headworks.connector_api.table_targets import FROM_SOURCE, is_table_pattern
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.model.stages import stage_of_group
 from headworks.records.captured_changes import SourceColumns, change_of

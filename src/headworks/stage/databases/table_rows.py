@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from headworks.connectors.table_targets import FROM_SOURCE, epoch_units, upsert_key
+from headworks.connector_api.table_targets import FROM_SOURCE, epoch_units, upsert_key
 from headworks.errors import Conflict, Refused
 from headworks.model.device_values import example, is_placeholder, number_or_text, parse_number, stage_zone
 from headworks.model.field_types import JSON, JSON_NULL, FieldTypes

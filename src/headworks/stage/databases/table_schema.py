@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from headworks.connectors.claims import digest
+from headworks.connector_api.claims import digest
 from headworks.errors import Conflict, Denied, Refused
 from headworks.stage.databases.database import table_name
 from headworks.stage.databases.table_positions import TablePositions

@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping
 
-from headworks.connectors.table_sources import DEFAULT_DELAY, key_columns
+from headworks.connector_api.table_sources import DEFAULT_DELAY, key_columns
 from headworks.errors import Conflict, Unavailable
 from headworks.foundation.durations import duration
 from headworks.model.field_types import FRACTIONAL, INTEGER_BITS

@@ -13,8 +13,8 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import groupby
 
-from headworks.connectors.table_sources import RESERVED_PREFIXES, TABLES_MAX
-from headworks.connectors.table_targets import FROM_SOURCE, is_table_pattern, source_table
+from headworks.connector_api.table_sources import RESERVED_PREFIXES, TABLES_MAX
+from headworks.connector_api.table_targets import FROM_SOURCE, is_table_pattern, source_table
 from headworks.errors import Conflict, Error, Refused
 from headworks.model.positions import Position
 from headworks.records.captured_changes import key_prefix, table_of

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any
 
-from headworks.connectors.fields import ARRIVAL, TIMESTAMPTZ
+from headworks.connector_api.fields import ARRIVAL, TIMESTAMPTZ
 from headworks.foundation.durations import duration_text
 from headworks.model.device_values import UNSET_BEFORE_MS
 from headworks.records.typed_records import decode_fields

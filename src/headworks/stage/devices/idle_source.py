@@ -1,4 +1,4 @@
-"""The source of a stage whose lists have no rows for this node. Read next: `connectors/node_lists.py`."""
+"""The source of a stage whose lists have no rows for this node. Read next: `connector_api/lists/node_lists.py`."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from headworks.connectors.table import SOURCES
+from headworks.connector_api.registry import SOURCES
 from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
 from headworks.model.origin import NODE_HEADER
 from headworks.model.positions import Position

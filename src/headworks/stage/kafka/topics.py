@@ -14,9 +14,9 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from headworks.connectors.archive_groups import is_archived_already
-from headworks.connectors.table import ARCHIVE_KINDS
+from headworks.connector_api.registry import ARCHIVE_KINDS
 from headworks.errors import Conflict, Refused, Unavailable
+from headworks.history.archive_groups import is_archived_already
 from headworks.model.positions import Position, topic_id
 from headworks.model.stages import Start
 from headworks.stage.interface import Backlog, Batch, FormerSource

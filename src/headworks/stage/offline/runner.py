@@ -21,7 +21,7 @@ from functools import partial
 from math import inf
 from typing import NamedTuple
 
-from headworks.connectors.table import parse_address
+from headworks.connector_api.registry import parse_address
 from headworks.model.schema_types import schema_types
 from headworks.model.specs import TopicSchema, TopicSpec
 from headworks.model.stage_graph import downstream

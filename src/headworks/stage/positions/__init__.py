@@ -1,6 +1,6 @@
 """Decides which of the positions stored in a target belong to a stage.
 
-A slot holds positions under a key; its claim identifies their writer and source (`connectors/claims.py`).
+A slot holds positions under a key; its claim identifies their writer and source (`connector_api/claims.py`).
 
     writer.py           the identity of the running stage
     choice.py           continue a slot, fork it, start a new one, or ask the user (pure)

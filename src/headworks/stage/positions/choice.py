@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from headworks.connectors.claims import Claim, Slot
+from headworks.connector_api.claims import Claim, Slot
 from headworks.model.positions import Position, topic_id
 from headworks.stage.positions.writer import BrokerEpoch, SourceTopic, Writer
 

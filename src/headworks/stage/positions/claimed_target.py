@@ -11,8 +11,8 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from headworks.connectors.claims import TAG, Claim, Slot, SlotStore, digest
-from headworks.connectors.table import SOURCES, TARGETS
+from headworks.connector_api.claims import TAG, Claim, Slot, SlotStore, digest
+from headworks.connector_api.registry import SOURCES, TARGETS
 from headworks.errors import Conflict, Unavailable
 from headworks.model.positions import Position, topic_id
 from headworks.model.stage_home import StageHome

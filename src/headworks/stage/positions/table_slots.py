@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 
-from headworks.connectors.claims import Slot
-from headworks.connectors.table import SCHEMES, plain_table
+from headworks.connector_api.claims import Slot
+from headworks.connector_api.registry import SCHEMES, plain_table
 from headworks.model.positions import Position
 from headworks.model.stages import Address, stage_of_group, target_of_group
 from headworks.stage.databases.database import Database

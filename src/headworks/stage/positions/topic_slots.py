@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from headworks.connectors.claims import Slot
+from headworks.connector_api.claims import Slot
 from headworks.errors import Conflict
 from headworks.model.positions import Position
 from headworks.model.stages import stage_of_group

@@ -11,8 +11,8 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from headworks.connectors.claims import Claim, digest
-from headworks.connectors.table import SOURCES, plain_table
+from headworks.connector_api.claims import Claim, digest
+from headworks.connector_api.registry import SOURCES, plain_table
 from headworks.errors import Unavailable
 from headworks.model.stage_home import StageHome, plain_location
 from headworks.model.stages import Address, stage_of_group

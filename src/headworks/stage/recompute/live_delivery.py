@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 
-from headworks.connectors.table import LOCAL_ARCHIVE_KINDS
+from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS
 from headworks.errors import Refused
 from headworks.model.positions import Position, topic_id
 from headworks.model.stage_home import StageHome

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from pkgutil import resolve_name
 from typing import Protocol, cast
 
-from headworks.connectors.table import TARGETS
+from headworks.connector_api.registry import TARGETS
 from headworks.stage.recompute.messages import Replacement, StepRequest
 from headworks.stage.recompute.ranges import TimeCounts, TimeRange
 from headworks.stage.route import Route

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from headworks.connectors.table import parse_address
+from headworks.connector_api.registry import parse_address
 from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
 from headworks.history.files.file_names import DAY_MS

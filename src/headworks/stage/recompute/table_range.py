@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from typing import Any
 
-from headworks.connectors.table_targets import FROM_SOURCE, is_table_pattern
+from headworks.connector_api.table_targets import FROM_SOURCE, is_table_pattern
 from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
 from headworks.records.captured_changes import table_of

@@ -23,7 +23,7 @@ from operator import gt, itemgetter
 import msgspec
 from msgspec.structs import replace
 
-from headworks.connectors.claims import digest
+from headworks.connector_api.claims import digest
 from headworks.errors import Refused
 from headworks.foundation.durations import span
 from headworks.model.alert_rules import (

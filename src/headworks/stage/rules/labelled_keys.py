@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from headworks.connectors.device_lists import unpack
+from headworks.connector_api.lists.device_lists import unpack
 from headworks.devices.labels import RecordSelector, field_labels
 from headworks.model.alert_rules import RuleSpec
 from headworks.model.label_selectors import read_label

@@ -10,8 +10,8 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 
-from headworks import extras
 from headworks.errors import Refused
+from headworks.foundation import installer
 from headworks.model.field_types import TEXT, FieldTypes
 from headworks.model.schema_types import schema_types
 from headworks.model.specs import TopicSchema
@@ -47,7 +47,7 @@ def avro_decoder(environment: Mapping[str, str]) -> Callable[[Record], Record] |
         from headworks.stage.transforms.avro import AvroDecoder
     except ImportError as error:
         message = "cannot decode Avro: the package fastavro is not installed"
-        raise Refused(message, hint=extras.install_command("avro"), code="missing_package") from error
+        raise Refused(message, hint=installer.install_command("avro"), code="missing_package") from error
     return AvroDecoder(url).decode
 
 

@@ -11,7 +11,7 @@ from datetime import UTC, timedelta, timezone
 from decimal import Decimal
 from typing import Any, NamedTuple
 
-from headworks.connectors.fields import ARRIVAL, field_type
+from headworks.connector_api.fields import ARRIVAL, field_type
 from headworks.errors import Refused
 from headworks.model.device_values import is_placeholder, number_or_text, parse_time
 from headworks.stage.transforms.payloads import Document, documents

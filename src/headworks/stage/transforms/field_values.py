@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from headworks.connectors.fields import FieldRule
+from headworks.connector_api.fields import FieldRule
 from headworks.errors import Refused
 from headworks.model.device_values import NUMERIC, example, parse_time
 from headworks.model.field_types import INTEGER_BITS, coerce

@@ -3,7 +3,7 @@
 A batch is processed column by column, and JSON members that no rule reads are never built. Each result depends only
 on its own record.
 
-Read next: `connectors/fields.py` for the syntax, `payloads.py`, `field_values.py`.
+Read next: `connector_api/fields.py` for the syntax, `payloads.py`, `field_values.py`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from urllib.parse import parse_qsl
 import msgspec
 from msgspec import UNSET
 
-from headworks.connectors.fields import ARRIVAL, FIELDS_MAX, FieldRule, parse_rule
+from headworks.connector_api.fields import ARRIVAL, FIELDS_MAX, FieldRule, parse_rule
 from headworks.errors import Refused
 from headworks.model.device_readings import KEY_BYTES_MAX
 from headworks.model.field_types import FLOAT64, FieldType

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from typing import NamedTuple, Protocol
 
-from headworks.connectors.csv_files.tables import read_table
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.model.stages import Address
 from headworks.native.files import change_time
@@ -24,6 +23,7 @@ from headworks.stage.kafka.fetch_buffer import read_until
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
+from headworks.tabular.tables import read_table
 
 BYTES_MAX = 256 * 1024 * 1024
 STABLE_S = 1.0  # a file that changed more recently may be incomplete

@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from math import inf
 from pkgutil import resolve_name
 
-from headworks.connectors.lookups import DEFAULT_EVERY, LOOKUPS, parse_lookup
+from headworks.connector_api.lookups import DEFAULT_EVERY, LOOKUPS, parse_lookup
 from headworks.errors import Conflict, Error, Refused, Unavailable
-from headworks.extras import install_command
 from headworks.foundation.durations import duration
+from headworks.foundation.installer import install_command
 from headworks.model.stages import Address, StageSpec
 from headworks.records.sql.lookups import LookupRow, LookupTables
 from headworks.records.sql.statements import joined_query_problem

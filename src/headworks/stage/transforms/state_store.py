@@ -14,7 +14,7 @@ from contextlib import suppress
 
 import msgspec
 
-from headworks.connectors.claims import digest
+from headworks.connector_api.claims import digest
 from headworks.errors import Conflict
 from headworks.model.positions import Position
 from headworks.stage import memory

@@ -15,8 +15,8 @@ from collections.abc import Generator, Mapping, Sequence
 from contextlib import suppress
 from math import inf
 
-from headworks.connectors.claims import TAG
-from headworks.connectors.table import parse_address
+from headworks.connector_api.claims import TAG
+from headworks.connector_api.registry import parse_address
 from headworks.errors import Denied, NotFound
 from headworks.model.positions import Position
 from headworks.model.stages import SHARED, UPSTREAM_TIMEOUT_S, is_of_other_topic, target_of_group

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from headworks import extras
 from headworks.errors import Denied, Refused, Unavailable
+from headworks.foundation import installer
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import RETRY_TIMEOUT_S, KafkaClient
 from headworks.streams.kafka.connection import SCHEME, ClusterConnection
@@ -40,7 +40,7 @@ def connect(address: ClusterAddress, patience_s: float = RETRY_TIMEOUT_S, home: 
             raise
         raise Refused(
             "cannot use an external Kafka cluster: the package confluent-kafka is not installed",
-            hint=extras.install_command("kafka"),
+            hint=installer.install_command("kafka"),
             code="missing_package",
         ) from error
     return ClusterClient(address, patience_s, is_address=is_address)

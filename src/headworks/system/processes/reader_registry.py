@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from headworks.connectors.table import ARCHIVE_KINDS, connectors_of
+from headworks.connector_api.registry import ARCHIVE_KINDS, connectors_of
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
 from headworks.home import Layout

@@ -20,6 +20,7 @@ from headworks import __version__, extras
 from headworks.config.outbound import outbound_variables
 from headworks.config.secrets import expand_url
 from headworks.errors import Error
+from headworks.foundation import installer
 from headworks.foundation.durations import span
 from headworks.home import Layout
 from headworks.model.proxy import ACCOUNT_SECRET, Acme
@@ -58,7 +59,7 @@ class Reply(msgspec.Struct, frozen=True):
 async def ask_authority(query: Query) -> Reply:
     """Every failure is returned as a reply."""
     if not extras.is_installed("acme"):
-        return Reply(reason=f"the ACME library is missing; run {extras.install_command('acme')}")
+        return Reply(reason=f"the ACME library is missing; run {installer.install_command('acme')}")
     pipe = asyncio.subprocess.PIPE
     try:
         process = await asyncio.create_subprocess_exec(

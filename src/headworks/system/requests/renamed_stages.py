@@ -9,7 +9,7 @@ import posixpath
 import re
 from collections.abc import Mapping
 
-from headworks.connectors.table import TARGETS, connector_by_prefix, parse_address
+from headworks.connector_api.registry import TARGETS, connector_by_prefix, parse_address
 from headworks.errors import Refused
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import SHARED, Address, without_topic_options

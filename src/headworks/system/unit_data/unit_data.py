@@ -17,11 +17,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from headworks import extras
 from headworks.config.secrets import with_secrets
 from headworks.devices.last_seen import LastSeen
 from headworks.devices.table import SNAPSHOT_INTERVAL_S, DeviceTable
 from headworks.errors import Denied, Refused
+from headworks.foundation import installer
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.host.process_log import log
@@ -201,7 +201,7 @@ class UnitData:
             self._redis_problem = ""
             return RedisMirror(self.values, with_secrets(str(self._home), address))
         except ImportError:
-            self._redis_problem = f"the package redis is not installed: {extras.install_command('redis')}"
+            self._redis_problem = f"the package redis is not installed: {installer.install_command('redis')}"
         except (Refused, ValueError) as error:
             self._redis_problem = str(error)
         log(f"cannot share values: {self._redis_problem}")

@@ -9,6 +9,10 @@ from contextlib import closing
 from dataclasses import replace
 from urllib.parse import urlencode
 
+from headworks.connector_api.discovery import Discovery, DiscoveryRequest, FoundDevice, FoundPoint
+from headworks.connector_api.polling.addresses import is_list
+from headworks.connector_api.polling.devices import parse_options, single_device
+from headworks.connector_api.polling.driver import Device
 from headworks.connectors.bacnet.objects import OBJECT_TYPES, WILDCARD_INSTANCE, ObjectField, ObjectId
 from headworks.connectors.bacnet.options import DEVICE_OPTIONS, PORT, mac_text
 from headworks.connectors.bacnet.runtime.driver import BacnetDriver, identity_of
@@ -17,13 +21,9 @@ from headworks.connectors.bacnet.runtime.messages import Content, Failure, Prope
 from headworks.connectors.bacnet.runtime.reader import Capacity, Reader
 from headworks.connectors.bacnet.runtime.source import BacnetSource
 from headworks.connectors.bacnet.runtime.who_is import Responder, find_devices
-from headworks.connectors.discovery import Discovery, DiscoveryRequest, FoundDevice, FoundPoint
-from headworks.connectors.polling.addresses import is_list
-from headworks.connectors.polling.devices import parse_options, single_device
-from headworks.connectors.polling.driver import Device
-from headworks.connectors.polling.runtime.line_session import os_error_text
 from headworks.errors import Error, Refused, Unavailable
 from headworks.native import event_loop
+from headworks.stage.polling.line_session import os_error_text
 
 OBJECTS_MAX = 10_000  # that are examined on one device
 LISTING_TIMEOUTS = 20  # the object list may take so many timeouts, and so may the names
@@ -32,7 +32,7 @@ _TYPES = {kind.number: kind for kind in OBJECT_TYPES}
 
 
 def discover(request: DiscoveryRequest) -> Discovery:
-    """See `connectors/discovery.py`."""
+    """See `connector_api/discovery.py`."""
     if is_list(request.address):
         raise Refused("cannot browse `*`", hint="use a device's address, or a broadcast address such as 192.168.1.255")
     driver = BacnetDriver()

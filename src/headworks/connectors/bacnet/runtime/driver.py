@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from headworks.connector_api.polling.driver import Bad, Device, DeviceUnavailable, Driver, Point, Result
 from headworks.connectors.bacnet.objects import ObjectField, ObjectId, parse_point
 from headworks.connectors.bacnet.options import DOUBTFUL_FLAGS, DRIVER_OPTIONS, PORT
 from headworks.connectors.bacnet.runtime.link import Link
@@ -27,7 +28,6 @@ from headworks.connectors.bacnet.runtime.messages import (
     unit_text,
 )
 from headworks.connectors.bacnet.runtime.reader import Capacity, Reader
-from headworks.connectors.polling.driver import Bad, Device, DeviceUnavailable, Driver, Point, Result
 
 UNITS_INTERVAL_S = 3600.0
 UnitsListener = Callable[[str, Mapping[str, str]], None]  # takes a device's name, and its units by field

@@ -12,10 +12,10 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 
+from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
 from headworks.connectors.bacnet.options import Station
 from headworks.connectors.bacnet.runtime.messages import Content, Failure, Reference, Response, Unroutable, decode
-from headworks.connectors.polling.driver import Device, DeviceUnavailable, NoConnection
-from headworks.connectors.polling.runtime.line_session import os_error_text
+from headworks.stage.polling.line_session import os_error_text
 
 DATAGRAM_BYTES_MAX = 2048
 INVOKE_IDS = 256

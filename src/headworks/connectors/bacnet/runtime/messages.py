@@ -18,10 +18,10 @@ from bacpypes3.npdu import NPDU
 from bacpypes3.pdu import PDU, GlobalBroadcast, PDUData, RemoteStation
 from bacpypes3.primitivedata import ClosingTag, ContextTag, OpeningTag, Tag, TagClass, TagList, TagNumber
 
+from headworks.connector_api.float32 import float32_text
 from headworks.connectors.bacnet.objects import FLAGS, ObjectId
 from headworks.connectors.bacnet.options import Station
 from headworks.connectors.bacnet.unit_symbols import UNIT_SYMBOLS
-from headworks.connectors.float32 import float32_text
 
 DEVICE = 8  # the object type
 _HEADER = struct.Struct(">BBH")  # BACnet/IP, the function, and the length of the datagram

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from headworks.connector_api.polling.driver import Device
 from headworks.connectors.bacnet.objects import WILDCARD_INSTANCE
 from headworks.connectors.bacnet.options import station_of
 from headworks.connectors.bacnet.runtime import messages
 from headworks.connectors.bacnet.runtime.link import Link
 from headworks.connectors.bacnet.runtime.messages import INVALID, UNKNOWN_OBJECT, Content, Failure, Reference
-from headworks.connectors.polling.driver import Device
 
 SILENCE_DIVISOR = 4  # each attempt costs a timeout, so the batch shrinks faster than after a refusal
 Objects = Sequence[Sequence[Reference]]  # the references of each object stay in one request if possible

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from headworks.connector_api.lists.device_lists import unpack
+from headworks.connector_api.polling.devices import PolledDevice, listed_devices, resolve_stage
 from headworks.connectors.bacnet.runtime.driver import BacnetDriver
-from headworks.connectors.device_lists import unpack
-from headworks.connectors.polling.devices import PolledDevice, listed_devices, resolve_stage
-from headworks.connectors.polling.runtime.source import PolledSource
+from headworks.stage.polling.source import PolledSource
 from headworks.stage.route import Route
 
 

@@ -7,10 +7,10 @@ import socket
 from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
+from headworks.connector_api.polling.driver import Device, NoConnection
 from headworks.connectors.bacnet.options import Station
 from headworks.connectors.bacnet.runtime import messages
 from headworks.connectors.bacnet.runtime.link import DATAGRAM_BYTES_MAX, bound_socket, resolve
-from headworks.connectors.polling.driver import Device, NoConnection
 
 RESPONDERS_MAX = 10_000
 _LIMITED_BROADCAST = "255.255.255.255"

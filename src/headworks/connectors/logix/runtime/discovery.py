@@ -10,16 +10,16 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from headworks.connectors.discovery import Discovery, DiscoveryRequest, FoundDevice, FoundPoint
+from headworks.connector_api.discovery import Discovery, DiscoveryRequest, FoundDevice, FoundPoint
+from headworks.connector_api.polling.devices import parse_options, single_device
+from headworks.connector_api.polling.driver import Bad, Device, NoConnection
 from headworks.connectors.logix.runtime.driver import LogixDriver, LogixSession
 from headworks.connectors.logix.runtime.link import LogixLink
 from headworks.connectors.logix.tags import ELEMENTARY_TYPES, FLAGS_PER_WORD, SHORT_STRING, parse_point
-from headworks.connectors.polling.devices import parse_options, single_device
-from headworks.connectors.polling.driver import Bad, Device, NoConnection
-from headworks.connectors.polling.runtime.line_session import os_error_text
 from headworks.errors import Refused, Unavailable
 from headworks.native import event_loop
 from headworks.stage.devices.background_source import first_few
+from headworks.stage.polling.line_session import os_error_text
 
 ELEMENTS_MAX = 10  # of each array
 VISITS_MAX = 100_000  # of tags, members and elements

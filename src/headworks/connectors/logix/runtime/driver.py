@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
+from headworks.connector_api.polling.devices import resolve_stage
+from headworks.connector_api.polling.driver import Bad, Device, Driver, Point, Result
 from headworks.connectors.logix import services
 from headworks.connectors.logix.declaration import LOGIX
 from headworks.connectors.logix.runtime.link import LogixLink, status_text
 from headworks.connectors.logix.services import Reply, TagRequest
 from headworks.connectors.logix.tags import STRUCTURE, Tag, TagReading, parse_point
-from headworks.connectors.polling.devices import resolve_stage
-from headworks.connectors.polling.driver import Bad, Device, Driver, Point, Result
-from headworks.connectors.polling.runtime.source import PolledSource
+from headworks.stage.polling.source import PolledSource
 from headworks.stage.route import Route
 
 # These concern the tag itself. After another status in a batch, an oversized neighbour may be the cause.

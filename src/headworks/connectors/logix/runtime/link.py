@@ -14,9 +14,9 @@ from typing import Any
 from pylogix import PLC  # type: ignore[import-untyped]
 from pylogix.lgx_response import cip_error_codes  # type: ignore[import-untyped]
 
+from headworks.connector_api.polling.driver import Device, NoConnection
 from headworks.connectors.logix.declaration import BACKPLANE, MICRO800
 from headworks.connectors.logix.services import INVALID, SUCCESS, Reply, parse_reply
-from headworks.connectors.polling.driver import Device, NoConnection
 
 CONNECTION_SIZES = (4002, 504)  # in bytes; older controllers and modules have only the second
 IDLE_S_MAX = 30.0  # with the library's parameters, a controller drops a connection after 67 s without a request

@@ -6,13 +6,13 @@ import logging
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
+from headworks.connector_api.polling.driver import Device, DeviceUnavailable, Driver, DriverOption, Point, Result
 from headworks.connectors.modbus.addresses import PORT
 from headworks.connectors.modbus.fields import ADDRESSES, GAP, ModbusField, parse_definition
 from headworks.connectors.modbus.runtime.link import ModbusLink
 from headworks.connectors.modbus.runtime.serial_link import SerialLink
 from headworks.connectors.modbus.runtime.tcp_link import TcpLink
 from headworks.connectors.modbus.runtime.unit import ModbusUnit
-from headworks.connectors.polling.driver import Device, DeviceUnavailable, Driver, DriverOption, Point, Result
 from headworks.foundation.durations import duration
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Protocol
 
+from headworks.connector_api.polling.driver import Device, DeviceUnavailable
 from headworks.connectors.modbus.fields import BIT_TABLES
-from headworks.connectors.polling.driver import Device, DeviceUnavailable
 from headworks.errors import Refused
 
 _FUNCTION_CODES = {"coil": 1, "discrete": 2, "holding": 3, "input": 4}

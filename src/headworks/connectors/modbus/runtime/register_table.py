@@ -10,11 +10,11 @@ from contextlib import suppress
 
 import msgspec
 
+from headworks.connector_api.polling.driver import Device
 from headworks.connectors.modbus.fields import ADDRESSES, ORDERS, ModbusField
 from headworks.connectors.modbus.runtime.link import ModbusLink
-from headworks.connectors.polling.driver import Device
-from headworks.connectors.polling.runtime.lines import DeviceState
 from headworks.errors import Refused, Unavailable
+from headworks.stage.polling.lines import DeviceState
 
 
 async def register_table(link: ModbusLink, states: Sequence[DeviceState]) -> list[list[str]]:

@@ -17,8 +17,8 @@ from pymodbus import FramerType
 from pymodbus.client import ModbusSerialClient
 from pymodbus.exceptions import ConnectionException, ModbusException
 
+from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
 from headworks.connectors.modbus.runtime.link import values_of
-from headworks.connectors.polling.driver import Device, DeviceUnavailable, NoConnection
 from headworks.native.devices import SerialSettingsError, is_port_busy
 
 LOCK_WAIT_S_MAX = 30.0

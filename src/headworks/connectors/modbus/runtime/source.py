@@ -7,17 +7,18 @@ from dataclasses import replace
 from typing import cast
 
 from headworks import extras
-from headworks.connectors.device_lists import unpack
+from headworks.connector_api.lists.device_lists import unpack
+from headworks.connector_api.polling.devices import PolledDevice, listed_devices, parse_options, single_device
+from headworks.connector_api.polling.driver import Device
 from headworks.connectors.modbus.addresses import is_serial, units_of
 from headworks.connectors.modbus.declaration import fields_by_unit
 from headworks.connectors.modbus.fields import ModbusField, parse_field
 from headworks.connectors.modbus.runtime.driver import ModbusDriver, ModbusSession
 from headworks.connectors.modbus.runtime.register_table import register_table
-from headworks.connectors.polling.devices import PolledDevice, listed_devices, parse_options, single_device
-from headworks.connectors.polling.driver import Device
-from headworks.connectors.polling.runtime.source import PolledSource
 from headworks.errors import Refused
+from headworks.foundation import installer
 from headworks.model.stages import Address
+from headworks.stage.polling.source import PolledSource
 from headworks.stage.route import Route
 
 
@@ -37,7 +38,9 @@ def create_source(route: Route) -> PolledSource:
     address = route.source
     if is_serial(address):
         if not extras.is_installed("serial"):
-            raise Refused("cannot use a serial port: pyserial is not installed", hint=extras.install_command("serial"))
+            raise Refused(
+                "cannot use a serial port: pyserial is not installed", hint=installer.install_command("serial")
+            )
         address = address._replace(options={"timeout": "1s", **address.options}, resource=address.place)
     driver = ModbusDriver()
     options, _ = parse_options(driver, address.options)

@@ -13,11 +13,11 @@ from pymodbus.exceptions import ModbusException
 from pymodbus.framer import FRAMER_NAME_TO_CLASS, FramerType
 from pymodbus.pdu import DecodePDU, bit_message, register_message
 
+from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
 from headworks.connectors.modbus.fields import BIT_TABLES
 from headworks.connectors.modbus.runtime.link import values_of
-from headworks.connectors.polling.driver import Device, DeviceUnavailable, NoConnection
-from headworks.connectors.polling.runtime.line_session import os_error_text
 from headworks.native.devices import high_socket
+from headworks.stage.polling.line_session import os_error_text
 
 RESPONSE_BYTES_MAX = 2048  # the longest frame has 513
 _REQUESTS: dict[str, Any] = {

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from headworks.connector_api.polling.driver import Bad, Device, DeviceUnavailable, Result
 from headworks.connectors.modbus.fields import (
     ADDRESSES,
     ModbusField,
@@ -16,7 +17,6 @@ from headworks.connectors.modbus.fields import (
     plan_requests,
 )
 from headworks.connectors.modbus.runtime.link import IllegalAddress, ModbusLink
-from headworks.connectors.polling.driver import Bad, Device, DeviceUnavailable, Result
 from headworks.errors import Refused, Unavailable
 
 

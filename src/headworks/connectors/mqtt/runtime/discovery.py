@@ -12,7 +12,7 @@ from collections.abc import Collection, Hashable, Mapping, Sequence
 from contextlib import closing
 from urllib.parse import quote, urlencode, urlsplit
 
-from headworks.connectors.discovery import Discovery, DiscoveryRequest, FoundDevice
+from headworks.connector_api.discovery import Discovery, DiscoveryRequest, FoundDevice
 from headworks.connectors.mqtt.declaration import FILTER_BYTES_MAX, filters_in, overlap, without_share
 from headworks.connectors.mqtt.runtime.connection import MqttConnection, new_client_id
 from headworks.errors import NotFound
@@ -29,7 +29,7 @@ Samples = Mapping[str, Sequence[Record]]  # by topic
 
 
 def discover(request: DiscoveryRequest) -> Discovery:
-    """See `connectors/discovery.py`."""
+    """See `connector_api/discovery.py`."""
     samples, is_complete = _listen(request.address, request.wait_s)
     if not samples:
         hint = "check the topic filter and the broker's access control list, or listen longer, as with `--wait 60`"

@@ -15,7 +15,7 @@ from contextlib import closing
 from math import inf
 from urllib.parse import parse_qsl, urlencode
 
-from headworks.connectors.claims import digest
+from headworks.connector_api.claims import digest
 from headworks.connectors.mqtt.declaration import BROKER_QUEUE, filters_in, without_share
 from headworks.connectors.mqtt.runtime.connection import QOS_0_WARNING, MqttConnection, new_client_id
 from headworks.errors import Error

@@ -18,7 +18,7 @@ from asyncua.ua.ua_binary import extensionobject_from_binary, nodeid_from_binary
 from asyncua.ua.uaerrors import UaStructParsingError
 from asyncua.ua.uatypes import win_epoch_to_datetime
 
-from headworks.connectors.float32 import float32_text
+from headworks.connector_api.float32 import float32_text
 from headworks.connectors.opcua.runtime.session import Reading, decode
 
 Change = tuple[int, Reading]  # with the client handle

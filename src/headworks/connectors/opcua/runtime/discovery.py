@@ -10,7 +10,7 @@ from asyncua.common.node import Node
 from asyncua.ua.object_ids import ObjectIds
 from asyncua.ua.uaerrors import UaStatusCodeError
 
-from headworks.connectors.discovery import Discovery, DiscoveryRequest, FoundDevice, FoundPoint
+from headworks.connector_api.discovery import Discovery, DiscoveryRequest, FoundDevice, FoundPoint
 from headworks.connectors.opcua.runtime.browsing import node_id_text, unlisted_warning, walk
 from headworks.connectors.opcua.runtime.session import OpcUaSession, concerns_session, connected
 from headworks.errors import Refused
@@ -23,7 +23,7 @@ _NEVER_READABLE = ("BadNotReadable", "BadUserAccessDenied", "BadDataTypeIdUnknow
 
 
 def discover(request: DiscoveryRequest) -> Discovery:
-    """See `connectors/discovery.py`."""
+    """See `connector_api/discovery.py`."""
     if "subtree" in request.address.options:
         raise Refused("cannot list the variables with the option `subtree`", hint="write `browse=NODE_ID` instead")
     return event_loop.run(_discover(request))

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import msgspec
 
-from headworks.connectors.device_lists import column_types
+from headworks.connector_api.lists.device_lists import column_types
+from headworks.connector_api.polling.fields import RESERVED
 from headworks.connectors.opcua.runtime.variables import Variable
-from headworks.connectors.polling.fields import RESERVED
 from headworks.model.field_types import FLOAT64, TEXT, FieldType
 from headworks.records.typed_records import types_header
 from headworks.streams.log.record_batch import Record

@@ -30,7 +30,7 @@ from asyncua.ua.uaerrors import UaError, UaStatusCodeError
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
-from headworks.connectors.float32 import float32_text
+from headworks.connector_api.float32 import float32_text
 from headworks.connectors.opcua.declaration import NODE_ID, POLICIES
 from headworks.connectors.opcua.runtime.limits import Limits, lowered, status_of
 from headworks.connectors.opcua.runtime.revisions import revised_s

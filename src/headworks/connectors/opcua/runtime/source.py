@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 from asyncua.ua.uaerrors import UaStatusCodeError
 
-from headworks.connectors.device_lists import column_types
+from headworks.connector_api.lists.device_lists import column_types
 from headworks.connectors.opcua.runtime.browsing import unlisted_warning, variable_table
 from headworks.connectors.opcua.runtime.limits import status_of
 from headworks.connectors.opcua.runtime.monitored_items import MonitoredItems

@@ -7,7 +7,7 @@ import zlib
 from collections import Counter
 from dataclasses import dataclass, field
 
-from headworks.connectors.device_lists import NODE_COLUMNS, TAGS_MAX, Row, further, unpack
+from headworks.connector_api.lists.device_lists import NODE_COLUMNS, TAGS_MAX, Row, further, unpack
 from headworks.connectors.opcua.declaration import NAME_CHARS_MAX
 from headworks.connectors.opcua.lists import ROW_FIELDS_MAX
 from headworks.connectors.opcua.runtime.browsing import BrowsePath, node_id_text, unlisted_warning, walk

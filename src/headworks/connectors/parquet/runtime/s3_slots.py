@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from headworks.connectors.claims import Slot
+from headworks.connector_api.claims import Slot
 from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.connectors.parquet.runtime.s3_storage import STATE
 from headworks.connectors.parquet.runtime.s3_target import S3Target

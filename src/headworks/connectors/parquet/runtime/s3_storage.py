@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headworks.connectors.claims import Claim, Slot
+from headworks.connector_api.claims import Claim, Slot
 from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.errors import Unavailable
 from headworks.history.files.file_names import stage_names, tags_after

@@ -26,7 +26,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headworks.connectors.claims import TAG
+from headworks.connector_api.claims import TAG
 from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.connectors.parquet.runtime.s3_storage import STATE, BucketStorage

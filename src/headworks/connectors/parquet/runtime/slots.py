@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from headworks.connectors.claims import Slot
+from headworks.connector_api.claims import Slot
 from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.errors import Unavailable
 from headworks.foundation import files

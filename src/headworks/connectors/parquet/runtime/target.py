@@ -25,7 +25,7 @@ from typing import BinaryIO
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headworks.connectors.claims import TAG
+from headworks.connector_api.claims import TAG
 from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.errors import Conflict, Unavailable
 from headworks.foundation import files

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from headworks import plugins
+from headworks.connector_api.polling.devices import resolve_stage
 from headworks.connectors.plugin.declaration import driver_name
-from headworks.connectors.polling.devices import resolve_stage
-from headworks.connectors.polling.runtime.source import PolledSource
 from headworks.errors import Unavailable
 from headworks.stage.plugin_loading import load_driver, watch_driver
+from headworks.stage.polling.source import PolledSource
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 

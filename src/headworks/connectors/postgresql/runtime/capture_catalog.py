@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
+from headworks.connector_api.table_sources import RESERVED_PREFIXES, TABLES, TABLES_MAX
 from headworks.connectors.postgresql.declaration import table_names
 from headworks.connectors.postgresql.runtime.captured_tables import (
     CapturedColumn,
@@ -24,7 +25,6 @@ from headworks.connectors.postgresql.runtime.captured_tables import (
 )
 from headworks.connectors.postgresql.runtime.database import qualified
 from headworks.connectors.postgresql.runtime.reader import PostgresqlReader
-from headworks.connectors.table_sources import RESERVED_PREFIXES, TABLES, TABLES_MAX
 from headworks.errors import Conflict, Denied, Error, Unavailable
 from headworks.model.field_types import TEXT
 from headworks.model.stages import Address

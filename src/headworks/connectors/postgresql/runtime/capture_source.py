@@ -18,7 +18,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from typing import NamedTuple
 
-from headworks.connectors.claims import digest
+from headworks.connector_api.claims import digest
+from headworks.connector_api.table_targets import is_table_pattern
 from headworks.connectors.postgresql.declaration import table_names
 from headworks.connectors.postgresql.runtime.capture_catalog import SLOT_PREFIX, CaptureCatalog, SlotState
 from headworks.connectors.postgresql.runtime.capture_records import Event, RecordEncoder, as_last, records_of
@@ -37,7 +38,6 @@ from headworks.connectors.postgresql.runtime.pgoutput import (
 from headworks.connectors.postgresql.runtime.reader import PostgresqlReader
 from headworks.connectors.postgresql.runtime.replication import ReplicationConnection
 from headworks.connectors.postgresql.runtime.type_watch import TypeWatch
-from headworks.connectors.table_targets import is_table_pattern
 from headworks.errors import Conflict, Error, Unavailable
 from headworks.model.positions import Position
 from headworks.model.stage_home import plain_location

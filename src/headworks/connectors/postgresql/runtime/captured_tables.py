@@ -10,7 +10,7 @@ import struct
 import zlib
 from typing import NamedTuple
 
-from headworks.connectors.claims import digest
+from headworks.connector_api.claims import digest
 from headworks.model.field_types import FieldType
 from headworks.stage.databases.database import quoted
 

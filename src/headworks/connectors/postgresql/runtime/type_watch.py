@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 
-from headworks.connectors.claims import digest
+from headworks.connector_api.claims import digest
 from headworks.connectors.postgresql.runtime.captured_tables import CapturedTables
 from headworks.connectors.postgresql.runtime.reader import PostgresqlReader
 from headworks.stage import memory

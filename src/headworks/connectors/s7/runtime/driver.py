@@ -6,13 +6,13 @@ import logging
 from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
-from headworks.connectors.polling.devices import resolve_stage
-from headworks.connectors.polling.driver import Bad, Device, Driver, Point, Result
-from headworks.connectors.polling.runtime.source import PolledSource
+from headworks.connector_api.polling.devices import resolve_stage
+from headworks.connector_api.polling.driver import Bad, Device, Driver, Point, Result
 from headworks.connectors.s7.declaration import S7
 from headworks.connectors.s7.request_plan import ByteRange, plan_requests
 from headworks.connectors.s7.runtime.link import S7Link
 from headworks.connectors.s7.variables import DATA_BLOCK, S7Variable, parse_point
+from headworks.stage.polling.source import PolledSource
 from headworks.stage.route import Route
 
 _OUT_OF_RANGE, _NO_SUCH_OBJECT = 0x05, 0x0A

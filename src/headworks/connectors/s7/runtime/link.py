@@ -14,7 +14,7 @@ from snap7.datatypes import S7Area
 from snap7.error import S7Error, get_protocol_error_message
 from snap7.s7protocol import S7Function, S7Protocol
 
-from headworks.connectors.polling.driver import Device, DeviceUnavailable, NoConnection
+from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
 from headworks.connectors.s7.declaration import CONNECTION_TYPES
 from headworks.connectors.s7.request_plan import ByteRange
 

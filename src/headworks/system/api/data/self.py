@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks import names
-from headworks.connectors.table import parse_address
+from headworks.connector_api.registry import parse_address
 from headworks.core.releases.deployed_apps import release_of
 from headworks.errors import NotFound, Unavailable
 from headworks.model.specs import UnitSpec

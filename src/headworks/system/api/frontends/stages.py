@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from headworks import names
-from headworks.connectors.table import shown_address
+from headworks.connector_api.registry import shown_address
 from headworks.errors import NotFound
 from headworks.model.merged_response import NodeResponse
 from headworks.model.stages import TargetState

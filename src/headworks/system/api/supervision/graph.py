@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 from headworks import names
-from headworks.connectors.table import shown_address
+from headworks.connector_api.registry import shown_address
 from headworks.errors import Error
 from headworks.model.conditions import Condition, Kind
 from headworks.model.specs import UnitSpec

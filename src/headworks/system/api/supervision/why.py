@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from headworks import names
-from headworks.connectors.table import connectors_of
+from headworks.connector_api.registry import connectors_of
 from headworks.core.health.unit_limits import explain_limits
 from headworks.host.cgroups.run_group import group_of, usage_of
 from headworks.model.conditions import Condition

@@ -14,7 +14,7 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from headworks.connectors.table import connectors_of
+from headworks.connector_api.registry import connectors_of
 from headworks.errors import Error
 from headworks.foundation.file_timeouts import call_with_timeout
 from headworks.home import Layout

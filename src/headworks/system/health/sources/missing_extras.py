@@ -7,6 +7,7 @@ from pathlib import Path
 
 from headworks import extras
 from headworks.config.needed_extras import unit_extras
+from headworks.foundation import installer
 from headworks.model.conditions import Condition
 from headworks.model.specs import PlatformSpec
 
@@ -16,4 +17,4 @@ def extra_conditions(home: Path, spec: PlatformSpec | None) -> Iterator[Conditio
     for extra in sorted(unit_extras(spec.units.values()) if spec else ()):
         if not (extras.is_installed(extra) or extras.is_installed_for_units(extra, home)):
             text = f"the configuration needs the extra `{extra}`, which is not installed"
-            yield Condition(f"extra:{extra}", text, "Install it.", extras.install_command(extra), final=True)
+            yield Condition(f"extra:{extra}", text, "Install it.", installer.install_command(extra), final=True)

@@ -18,7 +18,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from headworks.config.secrets import referenced_secrets
-from headworks.connectors.table import parse_address
+from headworks.connector_api.registry import parse_address
 from headworks.core.cluster.edge_grants import grant_of
 from headworks.core.cluster.view import Cluster
 from headworks.host.releases.folders import AppFolder

@@ -10,7 +10,7 @@ import hashlib
 import re
 from functools import lru_cache
 
-from headworks.connectors.table import SOURCES, driver_plugin_of, parse_with_placeholders
+from headworks.connector_api.registry import SOURCES, driver_plugin_of, parse_with_placeholders
 from headworks.home import Layout
 from headworks.host.stage_workers import DIRECTORY_VARIABLE, POOL_VARIABLE, RULES_POOL, WATCHDOG_S, WATCHDOG_VARIABLE
 from headworks.model.specs import PlatformSpec, UnitSpec

@@ -1,0 +1,16 @@
+"""Reads `hosts` and `tags` as vendors and engineers write them, for every protocol. Pure.
+
+A spelling with one meaning is accepted. Where a wrong guess would give a plausible value, the user must choose.
+
+formats.py     the types with which a source declares its lists
+reading.py     the steps from a file to rows; start here
+sheets.py      finds the header in a CSV file or a workbook
+titles.py      decides which column holds which setting
+scaling.py     turns factors, divisors and ranges into `scale` and `offset`
+units.py       separates the factor from a unit such as `0.1 V`
+names.py       turns labels into field names
+findings.py    collects and groups errors and warnings
+literal.py     the stricter reading whose results `version: 1` preserves
+
+`device_lists.py` packs the rows into a stage's spec, and `node_lists.py` selects those of one node.
+"""

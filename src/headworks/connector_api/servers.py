@@ -1,0 +1,41 @@
+"""Server addresses and TLS options, shared by the network connectors."""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import urlsplit
+
+from headworks.connector_api.declaration import Problem
+from headworks.foundation.client_tls import FILE_OPTIONS, ClientTls
+from headworks.model.stages import Address
+
+_HOST = re.compile(r"(?:[\w-]{1,63}\.)*[\w-]{0,63}|[0-9a-f.]*:[0-9a-f:.]+", re.ASCII)
+
+
+def file_name(value: str) -> Problem | None:
+    """Require a path."""
+    return None if value else Problem("`ca`, `certificate` and `key` need a file name", "write `ca=ca.pem`")
+
+
+def _check_host(value: str) -> Problem | None:
+    return None if value in ("true", "false") else Problem("`check_host` must be true or false")
+
+
+TLS_OPTIONS = {**dict.fromkeys(FILE_OPTIONS, file_name), "check_host": _check_host}
+
+
+def server_problem(address: Address) -> Problem | None:
+    """Check the host, the port and the TLS options. Messages omit the address, which may contain a password."""
+    try:
+        url = urlsplit(address.place)
+        is_valid = url.hostname and _HOST.fullmatch(url.hostname) and url.port != 0
+    except ValueError:
+        is_valid = False
+    if not is_valid:
+        hint = f"write {address.kind}://USER:PASSWORD@HOST:PORT/…, and percent-encode special characters in a password"
+        return Problem("the address has no valid host and port", hint)
+    if not address.kind.endswith("s") and (options := address.options.keys() & TLS_OPTIONS):
+        return Problem(f"`{min(options)}` requires TLS", f"use {address.kind}s://")
+    if (tls := ClientTls.from_options(address.options)).key and not tls.certificate:
+        return Problem("a client key requires `certificate`", "add `&certificate=client.pem`")
+    return None

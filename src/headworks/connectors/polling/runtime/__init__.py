@@ -1,1 +1,0 @@
-"""The part of the poller that runs in a stage. Start at `source.py`."""

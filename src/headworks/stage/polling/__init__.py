@@ -1,0 +1,1 @@
+"""The poller, which serves every polled protocol. Start at `source.py`; `connector_api/polling/` declares it."""

@@ -1,0 +1,105 @@
+"""Keeps a driver's session for one line open, and turns each of its failures into a message."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from headworks.connector_api.polling.driver import (
+    Device,
+    DeviceUnavailable,
+    Driver,
+    NoConnection,
+    Point,
+    Result,
+    Session,
+)
+from headworks.errors import Error
+from headworks.native.devices import error_text
+
+CLOSE_S = 1.0
+log = logging.getLogger("headworks")
+
+
+class LineSession:
+    """Connects on demand. `device` is any device of the line."""
+
+    def __init__(self, driver: Driver[Any], device: Device) -> None:
+        self._driver = driver
+        self._device = device
+        self._session: Session[Any] | None = None
+        self._logged_bugs: set[type[BaseException]] = set()
+
+    async def read(self, device: Device, points: Mapping[str, Point[Any]]) -> Mapping[str, Result]:
+        """Raises DeviceUnavailable or NoConnection."""
+        try:
+            if self._session is not None:
+                try:
+                    return await self._read(self._session, device, points)
+                except (ConnectionError, EOFError):  # many devices close idle connections
+                    await self.close()
+            return await self._read(await self.connected(), device, points)
+        except DeviceUnavailable:
+            raise
+        except NoConnection:
+            await self.close()
+            raise
+        except (Exception, SystemExit, asyncio.CancelledError) as error:
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
+            await self.close()
+            raise DeviceUnavailable(self._cause(error)) from error
+
+    async def connected(self) -> Session[Any]:
+        """The open session. Raises NoConnection."""
+        if self._session is None:
+            try:
+                async with asyncio.timeout(self._device.timeout_s):
+                    self._session = await self._driver.connect(self._device)
+            except Exception as error:
+                raise NoConnection(self._cause(error)) from error
+        return self._session
+
+    async def close(self) -> None:
+        """The next read reconnects."""
+        session, self._session = self._session, None
+        if session is not None:
+            with suppress(Exception):
+                async with asyncio.timeout(CLOSE_S):
+                    await session.close()
+
+    async def _read(
+        self, session: Session[Any], device: Device, points: Mapping[str, Point[Any]]
+    ) -> Mapping[str, Result]:
+        if self._driver.applies_timeout:
+            results = await session.read(device, points)
+        else:
+            async with asyncio.timeout(device.timeout_s):
+                results = await session.read(device, points)
+        if not isinstance(results, (dict, Mapping)):
+            raise TypeError(f"`read` returned {type(results).__name__} instead of a mapping")
+        return results
+
+    def _cause(self, error: BaseException) -> str:
+        if isinstance(error, Error):
+            return error.message
+        if isinstance(error, TimeoutError):
+            return f"no response within {self._device.timeout_s:g}s"
+        if isinstance(error, EOFError):
+            return "the connection was closed"
+        if isinstance(error, OSError):
+            return os_error_text(error)
+        if type(error) not in self._logged_bugs:
+            self._logged_bugs.add(type(error))
+            log.error("the driver failed on the line of %s", self._device.name, exc_info=error)
+        return f"the driver raised {type(error).__name__}: {error}"
+
+
+def os_error_text(error: OSError) -> str:
+    """The cause without the address, which asyncio puts in its place."""
+    if error.errno and error.errno > 0 and type(error).__module__ == "builtins":  # TLS errors have their own numbers
+        return error_text(error.errno)
+    return error.strerror or str(error) or ("timed out" if isinstance(error, TimeoutError) else "the connection failed")

@@ -1,0 +1,219 @@
+"""Polled devices as a source: one record per device and round, and one live value per field.
+
+All lines are polled at the same time, and their records share a commit. A line that is still busy begins the round
+late or skips it, so it delays no other. Read next: `lines.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import msgspec
+
+from headworks.connector_api.lists.device_lists import column_types, unpack
+from headworks.connector_api.polling.devices import PolledDevice
+from headworks.connector_api.polling.driver import Driver
+from headworks.errors import Unavailable
+from headworks.foundation.durations import duration
+from headworks.model.device_readings import SourceStatus
+from headworks.model.field_types import TEXT
+from headworks.native import event_loop
+from headworks.records.typed_records import types_header
+from headworks.stage.devices.background_source import BackgroundSource, first_few
+from headworks.stage.devices.named_values import publish_values
+from headworks.stage.interface import Preview
+from headworks.stage.missed_input import PollSchedule
+from headworks.stage.open_files import raise_file_limit
+from headworks.stage.polling.lines import DeviceState, PolledLine, lines_of
+from headworks.stage.polling.preview_table import preview_table
+from headworks.stage.route import Route
+from headworks.streams.log.record_batch import Headers, Record
+from headworks.unit.outbox import Reading
+
+GATHER_S = 0.2  # the records of a round wait this long for slower lines
+LATE_S = 1.0  # between the batches of those lines
+THREADS_MAX = 32  # for name resolution, and for drivers with blocking libraries
+STALLED_S = 15.0
+
+
+class PolledSource(BackgroundSource):
+    """See `BackgroundSource`."""
+
+    has_fixed_fields = True
+    outage_hint = "check the address and the connection"
+
+    def __init__(self, route: Route, driver: Driver[Any], devices: Sequence[PolledDevice]) -> None:
+        super().__init__(route)
+        self._driver = driver
+        self._is_list = bool(route.spec.devices)
+        self._has_device_alerts = self._is_list or len(devices) > 1
+        self._schedule = PollSchedule(duration(route.source.options.get("every", "1s")))
+        self._states = list(map(DeviceState, devices))
+        self._lines = lines_of(driver, self._states, self._schedule.every_s)
+        self._headers = _headers_by_device(devices, is_list=self._is_list)
+        self.units = {row["name"]: row["unit"] for row in unpack(route.spec.tags) if row["unit"]} | self.units
+        self._rounds_due: dict[PolledLine, int] = {}  # for each busy line, since its current round began
+        self._unexplained: dict[PolledLine, int] = {}  # skipped polls, which need no warning if the line has failed
+        self._records: list[Record] = []
+        self._values: list[Reading] = []
+        self._flush_timer: asyncio.TimerHandle | None = None
+
+    async def collect(self) -> None:
+        _prepare_loop()
+        schedule = self._schedule
+        self._rounds_due.clear()
+        self.count_restart_gap(schedule.every_s, len(self._states))
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                while True:
+                    self.missed.skipped(schedule.advance() * len(self._states), schedule.every_s)
+                    self._begin_round(tasks)
+                    await asyncio.sleep(schedule.due_at - time.monotonic())
+        finally:
+            await self._disconnect()
+
+    def status(self) -> SourceStatus:
+        return SourceStatus(
+            outage=self._stall(),
+            is_starting=not all(state.is_tried for state in self._states),
+            faults={name: fault for line in self._lines for name, fault in line.faults().items()},
+            is_list=self._has_device_alerts,
+            is_exhaustive=True,
+            device_count=len(self._states),
+            every_s=self._schedule.every_s,
+            delay_s=self._states[0].device.timeout_s if len(self._lines) < len(self._states) else 0.0,
+        )
+
+    def _stall(self) -> str:
+        is_stalled = self._schedule.due_at and time.monotonic() > self._schedule.due_at + STALLED_S
+        return f"cannot poll {self.address.shown}: a blocking call has stalled all polls" if is_stalled else ""
+
+    def current_warning(self) -> str:
+        if stall := self._stall():
+            return stall
+        outages = {state.device.name: outage for state in self._states if (outage := state.outage)}
+        problems = {state.device.name: state.problems for state in self._states if state.reasons}
+        if self._is_list:
+            dead = [f"{name} ({outage})" for name, outage in outages.items()]
+            warnings = [f"cannot poll {len(dead)} of {len(self._states)} devices: {first_few(dead)}"] if dead else []
+        else:
+            causes = ", ".join(dict.fromkeys(outages.values()))
+            warnings = [f"cannot poll {self.address.shown}: {causes}"] if causes else []
+        if problems:
+            warnings.append(f"bad readings from {first_few([f'{name} ({text})' for name, text in problems.items()])}")
+        warning = "; ".join(warnings)
+        if self._has_device_alerts:
+            self.note_device_warning(warning)
+        return warning
+
+    def sample(self) -> Preview:
+        """Poll each device once."""
+        rows = event_loop.run(self._sample())
+        records, self._records = self._records, []
+        if self._is_list:
+            return Preview(sorted(records), rows)
+        if all(line.is_dead for line in self._lines):
+            raise Unavailable(self.current_warning(), hint=self.outage_hint)
+        return Preview(records, rows, self.current_warning())
+
+    async def preview_rows(self) -> list[list[str]]:
+        """The table of a preview. Called after its poll, while the sessions are open."""
+        return preview_table(self._driver, self._states)
+
+    async def _sample(self) -> list[list[str]]:
+        _prepare_loop()
+        try:
+            await asyncio.gather(*(line.poll(self._add) for line in self._lines))
+            return await self.preview_rows()
+        finally:
+            await self._disconnect()
+
+    def _begin_round(self, tasks: asyncio.TaskGroup) -> None:
+        for line in self._lines:
+            if line in self._rounds_due:
+                self._rounds_due[line] += 1
+            else:
+                self._rounds_due[line] = 0
+                tasks.create_task(self._poll(line))
+        self._flush_after(min(GATHER_S, self._schedule.every_s / 2))
+
+    async def _poll(self, line: PolledLine) -> None:
+        """Of the rounds that become due meanwhile, the last one begins late, and the others are skipped."""
+        while True:
+            skipped = self._unexplained.pop(line, 0) + await line.poll(self._add, self._schedule.due_at)
+            rounds_due = self._rounds_due.pop(line)
+            if skipped or rounds_due > 1:
+                self._count_skipped(line, skipped + max(0, rounds_due - 1) * len(line.states))
+            if not rounds_due:
+                break
+            self._rounds_due[line] = 0
+        if not self._rounds_due and (len(self._lines) == 1 or self._is_gathering()):
+            self._flush()
+
+    def _is_gathering(self) -> bool:
+        return time.monotonic() < self._schedule.due_at - self._schedule.every_s + GATHER_S
+
+    def _count_skipped(self, line: PolledLine, polls: int) -> None:
+        if line.is_in_doubt:
+            self._unexplained[line] = polls
+            return
+        name = line.states[0].device.name
+        example = name if len(line.states) == 1 else f"the gateway of {name}"
+        self.missed.skipped(polls, self._schedule.every_s, is_reported=line.is_down, example=example)
+
+    def _add(self, state: DeviceState) -> None:
+        key = state.device.name
+        time_ms = time.time_ns() // 1_000_000
+        quality = "bad" if None in state.readings.values() else "good"
+        value = msgspec.json.encode({**state.columns, **state.readings, "quality": quality})
+        self._records.append(Record(key.encode(), value, self._headers[key], time_ms))
+        at = time_ms / 1000
+        self._values += [
+            (f"{key}.{name}", reading, at, "bad" if reading is None else "good")
+            for name, reading in state.readings.items()
+        ]
+
+    def _flush_after(self, delay_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        if self._flush_timer is not None:
+            self._flush_timer.cancel()
+        self._flush_timer = loop.call_later(delay_s, self._flush)
+
+    def _flush(self) -> None:
+        if self._records:
+            self.emit(self._records)
+            publish_values(self._values)
+            self._records, self._values = [], []
+        if self._rounds_due:
+            self._flush_after(LATE_S)
+        elif self._flush_timer is not None:
+            self._flush_timer.cancel()
+
+    async def _disconnect(self) -> None:
+        await asyncio.gather(*(line.session.close() for line in self._lines))
+
+
+def preview(source: PolledSource, _count: int) -> Preview:
+    """One poll."""
+    return source.sample()
+
+
+def _prepare_loop() -> None:
+    raise_file_limit()
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS_MAX))
+
+
+def _headers_by_device(devices: Sequence[PolledDevice], *, is_list: bool) -> dict[str, Headers]:
+    """The devices of a list share their fields, and so their headers."""
+    columns = column_types([polled.columns for polled in devices])
+    shared: dict[int, Headers] = {}
+    for polled in devices:
+        if id(polled.fields) not in shared:
+            fields = {name: field.field_type for name, field in polled.fields.items()}
+            types = columns | fields if is_list else fields | columns  # as earlier releases wrote them
+            shared[id(polled.fields)] = types_header(types | {"quality": TEXT})
+    return {polled.device.name: shared[id(polled.fields)] for polled in devices}
