@@ -23,7 +23,7 @@ import psutil
 import pytest
 
 from headworks.client import Client
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.running import tune_garbage_collector
 from support.cli import site
 from support.postgresql import NO_SYNC, Server, postgresql, program

@@ -29,7 +29,7 @@ DAY_MS = 86_400_000
 
 
 def chart_cpu_s(here: Site) -> float:
-    words = {"headworks.operations.charts", str(here.home)}
+    words = {"headworks.historian.charts", str(here.home)}
     processes = [process for process in psutil.process_iter(["cmdline"]) if words <= set(process.info["cmdline"] or ())]
     return sum(sum(process.cpu_times()[:2]) for process in processes)
 

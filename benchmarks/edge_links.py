@@ -33,14 +33,14 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 from headworks.client import Client
 from headworks.errors import Unavailable
 from headworks.home import Layout
-from headworks.model.fleet import CHECK_INS, CheckIn
+from headworks.model.cluster.fleet import CHECK_INS, CheckIn
 from headworks.nodes import calls, certificates, identity
 from headworks.nodes import nginx as front
 from headworks.store import Store
 from headworks.store.remote import Remote
-from headworks.system.nodes.edge.tunnels import keep_tunnel
-from headworks.system.nodes.members import ALIVE, EDGE_ALIVE_S, NODES, Alive, Member, Members, last_seen, node_key
-from headworks.system.nodes.mirror import Mirror, encode
+from headworks.system.cluster.edge.tunnels import keep_tunnel
+from headworks.system.cluster.members import ALIVE, EDGE_ALIVE_S, NODES, Alive, Member, Members, last_seen, node_key
+from headworks.system.cluster.mirror import Mirror, encode
 from support import etcd, nginx
 from support.cli import Site, site
 from support.edge_nodes import deploy

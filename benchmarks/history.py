@@ -29,7 +29,7 @@ import machine
 import pyarrow.parquet as pq
 from history_data import DAY_MS, END_MS, HOUR_MS, KEY, generate, request, victoria_metrics
 
-from headworks.operations.charts.__main__ import Charts
+from headworks.historian.charts.__main__ import Charts
 from support.cli import HW, Site, site
 from support.waiting import wait_for
 

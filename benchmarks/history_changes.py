@@ -25,8 +25,8 @@ import pyarrow.parquet as pq
 import pytest
 from history_data import DAY_MS, END_MS, GROUP_RECORDS_MAX, HOUR_MS, POSITIONS, TIME, merge
 
+from headworks.historian.charts.__main__ import Charts
 from headworks.history.files.original_files import RECORDS_MAX
-from headworks.operations.charts.__main__ import Charts
 from support.cli import HW, Site, site
 from support.waiting import wait_for
 

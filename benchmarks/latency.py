@@ -36,10 +36,10 @@ from tables import Results, Row, table
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
 from headworks.config.building.stages import PROGRAM
-from headworks.model.releases import Release, Upgrade
+from headworks.model.releases.releases import Release, Upgrade
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, TopicSpec, UnitSpec
-from headworks.model.stages import StageSpec
-from headworks.model.triggers import OnStart
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.cli import Site, site

@@ -24,7 +24,7 @@ import psutil
 from paho.mqtt.client import Client
 from paho.mqtt.enums import CallbackAPIVersion
 
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.client.connect import connect
 from support.broker_server import running
 from support.mosquitto import mosquitto

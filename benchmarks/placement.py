@@ -19,7 +19,7 @@ import machine
 import msgspec
 
 from headworks.core.cluster.placement import place
-from headworks.model.placement import Assignments, Needs, Node, NodeChoice
+from headworks.model.cluster.placement import Assignments, Needs, Node, NodeChoice
 from headworks.model.specs import UnitSpec
 
 MB = 1000**2

@@ -23,10 +23,10 @@ import machine
 from history_changes import cost
 
 from headworks.client import Client
+from headworks.historian.reports.ranges import ReportRequest
+from headworks.historian.reports.running import finished, run_request
 from headworks.history.files.day_files import write_day
 from headworks.history.files.parquet_columns import TIME
-from headworks.operations.reports.ranges import ReportRequest
-from headworks.operations.reports.running import finished, run_request
 from support.cli import HW, Site, site
 from support.waiting import wait_for
 

@@ -36,9 +36,9 @@ from headworks import GARBAGE_OBJECTS
 from headworks.core.turn import Turn
 from headworks.model import actions as a
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import Data, Every, StoreChange
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, Now, State
-from headworks.model.triggers import Data, Every, StoreChange
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
 from headworks.system.loop.loop import run

@@ -34,7 +34,7 @@ import psutil
 from peers import call
 from stage_workloads import KEYS, WORKLOADS, Row, Target, cpu_s, fill_source, readings
 
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from support.broker_server import running
 from support.ports import own_folder
 from support.processes import started

@@ -21,8 +21,8 @@ from headworks.config.importers import page as import_keys
 from headworks.config.schema import describe
 from headworks.connector_api.declaration import Option
 from headworks.connector_api.registry import SOURCES, TARGETS
-from headworks.model import history_kinds
-from headworks.model.conditions import Kind
+from headworks.model import event_kinds
+from headworks.model.health.conditions import Kind
 from headworks.streams.protocol.registry import APIS
 from headworks.system.api import openapi
 from headworks.system.api.monitoring import metrics
@@ -98,13 +98,13 @@ TABLES: dict[str, Callable[[], str]] = {
     "file versions": file_versions_table,
     "SQL differences": lambda: table(SQL_HEADER, differences()),
     "Kafka requests": kafka_requests_table,
-    "unit events": partial(kinds_table, history_kinds.UNIT_EVENTS),
-    "schedule events": partial(kinds_table, history_kinds.SCHEDULE_EVENTS),
-    "request events": partial(kinds_table, history_kinds.REQUEST_EVENTS),
-    "deployment events": partial(kinds_table, history_kinds.DEPLOYMENT_EVENTS),
-    "platform events": partial(kinds_table, history_kinds.PLATFORM_EVENTS),
-    "health events": partial(kinds_table, history_kinds.HEALTH_EVENTS),
-    "alert events": partial(kinds_table, history_kinds.ALERT_EVENTS),
+    "unit events": partial(kinds_table, event_kinds.UNIT_EVENTS),
+    "schedule events": partial(kinds_table, event_kinds.SCHEDULE_EVENTS),
+    "request events": partial(kinds_table, event_kinds.REQUEST_EVENTS),
+    "deployment events": partial(kinds_table, event_kinds.DEPLOYMENT_EVENTS),
+    "platform events": partial(kinds_table, event_kinds.PLATFORM_EVENTS),
+    "health events": partial(kinds_table, event_kinds.HEALTH_EVENTS),
+    "alert events": partial(kinds_table, event_kinds.ALERT_EVENTS),
 }
 
 

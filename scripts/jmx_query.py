@@ -11,7 +11,7 @@ import re
 import subprocess
 from pathlib import Path
 
-FOLDER = Path(__file__).parents[1] / "src/headworks/host/queries"
+FOLDER = Path(__file__).parents[1] / "src/headworks/host/smoke_tests"
 SOURCE, CLASS = FOLDER / "JmxQuery.java", FOLDER / "JmxQuery.class"
 DIGEST = re.compile(r'(SOURCE = ")(\w*)(")')
 JAVA = "8"  # and all later ones

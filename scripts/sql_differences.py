@@ -17,11 +17,11 @@ import pyarrow.parquet as pq
 
 from headworks.client import Client
 from headworks.errors import Refused
+from headworks.historian.queries import engine
+from headworks.historian.queries.scan import Scan
+from headworks.historian.queries.tables import Files, TableCatalog
 from headworks.history.files.parquet_columns import Columns
-from headworks.model.stages import StageSpec
-from headworks.operations.query import engine
-from headworks.operations.query.scan import Scan
-from headworks.operations.query.tables import Files, TableCatalog
+from headworks.model.stage.specs import StageSpec
 from headworks.records.sql.statements import stage_query_problem
 from headworks.stage.assemble import transform_of
 from headworks.streams.log.record_batch import Record

@@ -6,7 +6,7 @@ import ast
 import re
 from collections.abc import Iterator
 
-from headworks.model.history_kinds import HISTORY_KINDS
+from headworks.model.event_kinds import HISTORY_KINDS
 from support.docs import ROOT
 
 KIND = re.compile(r"[A-Z][A-Za-z]+")

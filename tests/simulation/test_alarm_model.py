@@ -8,10 +8,10 @@ from random import Random
 
 import pytest
 
-from headworks.model.alert_controls import AlertControlsChanged, Silence
-from headworks.model.alerts import AlertAcknowledged
+from headworks.model.alarms.alerts import AlertAcknowledged
+from headworks.model.alarms.controls import AlertControlsChanged, Silence
 from headworks.streams.log.record_batch import Record
-from headworks.system.alerts.ended import acknowledge_ended, ended_alarms
+from headworks.system.alarms.ended import acknowledge_ended, ended_alarms
 from support.alarm_plant import Plant, SystemProcess
 from support.sizes import seeds, size
 

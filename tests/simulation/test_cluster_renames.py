@@ -13,8 +13,8 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.core.releases.upgrade_gate import BACK_S
-from headworks.model.placement import NodeChoice
-from headworks.model.releases import Release
+from headworks.model.cluster.placement import NodeChoice
+from headworks.model.releases.releases import Release
 from headworks.model.specs import DataSpec, Ready
 from headworks.names import unit_of
 from support.releases import release, service, task

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from headworks.core.scheduling import data_triggers
-from headworks.model.trigger_input import WatchedInput
+from headworks.model.scheduling.trigger_input import WatchedInput
 from support import promises, simulated_topic, sizes
 
 SEEDS = sizes.seeds(sizes.SIMULATIONS // 10)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.model.placement import NODE_LEASE_S, NodeChoice
+from headworks.model.cluster.placement import NODE_LEASE_S, NodeChoice
 from support.releases import release, service
 from support.simulated_deployments import Builds, DeployingSystem
 from support.simulated_nodes import Behaviour, World, simulated_time

@@ -6,9 +6,9 @@ import random
 
 from headworks.core.health.machine import machine_parts
 from headworks.core.health.readings_over_time import ReadingHistory
-from headworks.model.health import HealthState
-from headworks.model.readings import FileSystem
-from headworks.model.readings import Machine as Reading
+from headworks.model.health.machine_readings import FileSystem
+from headworks.model.health.machine_readings import Machine as Reading
+from headworks.model.health.tree import HealthState
 from headworks.system.health.monitor import change
 from support import sizes, workloads
 from support.simulated import Machine

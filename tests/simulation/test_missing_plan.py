@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from headworks.model.changes import ChangeRecord
-from headworks.model.placement import NodeChoice
+from headworks.model.cluster.placement import NodeChoice
 from headworks.model.specs import Ready
 from headworks.system.api.deployment.app_shapes import UpgradeBody
 from headworks.system.api.deployment.cluster_apps import change
-from headworks.system.api.history import recording
+from headworks.system.api.events import recording
 from support.releases import release, service
 from support.simulated_deployments import Builds, DeployingSystem
 from support.simulated_nodes import Behaviour, World, simulated_time

@@ -18,15 +18,15 @@ import pytest
 
 from headworks.core.cluster import convergence
 from headworks.errors import Error
-from headworks.model.faults import faults_among
-from headworks.model.placement import NodeChoice
-from headworks.model.releases import Release
+from headworks.model.cluster.placement import NodeChoice
+from headworks.model.health.faults import faults_among
+from headworks.model.releases.releases import Release
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec, Upgrade
-from headworks.model.triggers import OnStart
 from headworks.names import instance_of
 from headworks.system.api.monitoring.platform import unmet
+from headworks.system.cluster.apps.release_fetch import BACKOFF_S_MAX
 from headworks.system.health.sources.units import UnitConditions
-from headworks.system.nodes.apps.release_fetch import BACKOFF_S_MAX
 from headworks.system.requests.validate_release import named
 from headworks.system.views.snapshot import Snapshot
 from support.simulated_deployments import Builds, DeployingSystem

@@ -9,9 +9,9 @@ from functools import partial
 
 import pytest
 
-from headworks.model.placement import NodeChoice
+from headworks.model.cluster.placement import NodeChoice
+from headworks.model.scheduling.triggers import After, Every, OnStart
 from headworks.model.specs import Restart, UnitSpec
-from headworks.model.triggers import After, Every, OnStart
 from support.simulated_nodes import WALL_S, Behaviour, Process, World, simulated_time, violations
 from support.sizes import SIMULATIONS, seeds
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from headworks.core.releases.upgrade_gate import BACK_S
-from headworks.model.placement import NodeChoice
+from headworks.model.cluster.placement import NodeChoice
 from headworks.model.specs import Ready
 from support.releases import release, service
 from support.simulated_deployments import Builds, DeployingSystem

@@ -6,9 +6,9 @@ import itertools
 import random
 
 from headworks.model.digests import run_digest
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec
 from headworks.model.state import Exit
-from headworks.model.triggers import OnStart
 from support.simulated import Behaviour, Machine
 from support.sizes import SIMULATIONS, seeds
 from support.workloads import apply

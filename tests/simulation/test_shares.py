@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.core.cluster.placement import assignment_of
+from headworks.model.cluster.placement import Assignments, Here
 from headworks.model.digests import run_digest
-from headworks.model.placement import Assignments, Here
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.triggers import OnStart
 from support import promises
 from support.simulated import Behaviour, Machine
 from support.sizes import SIMULATIONS, seeds

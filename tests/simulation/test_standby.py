@@ -10,10 +10,10 @@ from headworks.core.supervision.standby import is_serving
 from headworks.core.turn import step
 from headworks.model import events as e
 from headworks.model.actions import End
-from headworks.model.proxy import PortAssigned, RunDrained, RunRouted, ServiceProxy
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec
 from headworks.model.state import Exit, Now, Request, State
-from headworks.model.triggers import OnStart
+from headworks.model.supervision.proxy import PortAssigned, RunDrained, RunRouted, ServiceProxy
 
 
 class ProxiedWorld:

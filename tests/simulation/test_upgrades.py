@@ -9,7 +9,7 @@ from headworks.core.apply_config import with_derived
 from headworks.model import codec
 from headworks.model import events as e
 from headworks.model.digests import run_digest
-from headworks.model.releases import Release
+from headworks.model.releases.releases import Release
 from headworks.model.specs import DataSpec, Ready
 from headworks.model.state import State
 from support.releases import SMOKE, deploy, release, return_to, service, task

@@ -16,26 +16,26 @@ from typing import Any
 import msgspec
 import pytest
 
-from headworks.core import notifications
-from headworks.core.episodes.recording import RuleSource
-from headworks.core.notification_routes import withheld
+from headworks.core.alarms import notifications
+from headworks.core.alarms.episode_recording import RuleSource
+from headworks.core.alarms.notification_routes import withheld
 from headworks.core.turn import step
-from headworks.devices.conditions import device_conditions, device_resolution
-from headworks.devices.table import DeviceTable
 from headworks.model import codec
-from headworks.model.alert_rules import AlarmReport, KeysToRetire
-from headworks.model.conditions import ConditionRegistry
-from headworks.model.device_readings import DeviceFault, SourceStatus
+from headworks.model.alarms.notifications import Notice, Outbox
+from headworks.model.alarms.rules import AlarmReport, KeysToRetire
+from headworks.model.health.conditions import ConditionRegistry
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY
-from headworks.model.notifications import Notice, Outbox
-from headworks.model.stages import TargetState
+from headworks.model.signals.device_readings import DeviceFault, SourceStatus
+from headworks.model.stage.specs import TargetState
 from headworks.model.state import Now, State
-from headworks.stage.devices.feed import DeviceFeed
-from headworks.stage.rules import alarm_reports, alert_rule, violations
+from headworks.signals.conditions import device_conditions, device_resolution
+from headworks.signals.table import DeviceTable
+from headworks.stage.alarms import alarm_reports, alert_rule, violations
+from headworks.stage.signals.feed import DeviceFeed
 from headworks.streams.log.record_batch import Record
-from headworks.system.health.alerts import AlertWatch
-from headworks.system.health.sources.rules import rule_conditions, rule_resolution
-from headworks.system.nodes.fleet.own_status import OwnStatus
+from headworks.system.alarms.alerts import AlertWatch
+from headworks.system.alarms.rule_conditions import rule_conditions, rule_resolution
+from headworks.system.cluster.fleet.own_status import OwnStatus
 from support.config import loaded_from
 
 RULE, SOURCE = "main/alert-range", "main/pumps"

@@ -8,7 +8,7 @@ import time
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from headworks.model.triggers import Cron
+from headworks.model.scheduling.triggers import Cron
 from support.platform import Platform
 
 

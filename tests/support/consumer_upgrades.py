@@ -24,9 +24,9 @@ from typing import Any
 import msgspec
 
 from headworks.client import Client
-from headworks.model.releases import Release, Upgrade
+from headworks.model.releases.releases import Release, Upgrade
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, Restart, Stop, TopicSpec, UnitSpec
-from headworks.model.triggers import OnStart
 from headworks.streams.client.connect import connect
 from support.cli import Site, site
 from support.record_flow import WORKER, RecordFlow

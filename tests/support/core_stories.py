@@ -35,10 +35,21 @@ from headworks.core.fold import fold
 from headworks.foundation.timeline import SETTLE_S
 from headworks.model import actions as a
 from headworks.model import events as e
+from headworks.model.scheduling.trigger_input import InputItem
+from headworks.model.scheduling.triggers import (
+    After,
+    Cron,
+    Data,
+    Every,
+    File,
+    Hours,
+    Manual,
+    OnStart,
+    StoreChange,
+    Trigger,
+)
 from headworks.model.specs import FinishBy, PlatformSpec, Probe, Ready, Restart, Stop, UnitSpec, Watch
 from headworks.model.state import Exit, Now, Request, State
-from headworks.model.trigger_input import InputItem
-from headworks.model.triggers import After, Cron, Data, Every, File, Hours, Manual, OnStart, StoreChange, Trigger
 from headworks.schedules.calendar import Blackout, DayRule, Window, time_of_day, weekdays
 from headworks.schedules.clock_change import ClockChange
 

@@ -26,8 +26,8 @@ from headworks.history.files.row_groups import ANY_TIME
 from headworks.history.files.storage import DirectoryStorage
 from headworks.history.snapshot import ArchiveSnapshot
 from headworks.history.topic_chunks import chunks_in
-from headworks.model.origin import NODE_HEADER
-from headworks.model.positions import Position
+from headworks.model.cluster.origin import NODE_HEADER
+from headworks.model.stage.positions import Position
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from headworks.errors import Error
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Backlog, Batch, Ends, Target
 from headworks.stage.transforms.transform import Transform, Unchanged

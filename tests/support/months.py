@@ -11,9 +11,9 @@ from functools import partial
 from typing import Any, get_args
 
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import After, Cron, Every, Hours, Manual, Overlap, StoreChange, Trigger
 from headworks.model.specs import PlatformSpec, Restart, UnitSpec
 from headworks.model.state import Request
-from headworks.model.triggers import After, Cron, Every, Hours, Manual, Overlap, StoreChange, Trigger
 from headworks.schedules.calendar import Blackout, DayRule, Window, weekdays
 from headworks.schedules.clock_change import ClockChange
 from support.simulated import Behaviour, Machine

@@ -12,7 +12,7 @@ from typing import Any
 
 from asyncua.sync import ThreadLoop
 
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.log.record_batch import Record
 from support.relay import Relay, relay
 from support.routes import source_at

@@ -27,8 +27,8 @@ from headworks.client.boot import pid_of
 from headworks.home import Layout
 from headworks.host.boot_client_blocking import send_request
 from headworks.host.boot_process import hello, install_boot, start_boot, stop_boot
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.triggers import OnStart
 from support import costs
 from support.in_process import IS_ENABLED, system_thread
 from support.ports import free_port, own_folder

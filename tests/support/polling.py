@@ -3,7 +3,7 @@
 import asyncio
 import json
 
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from support.routes import source_at
 
 

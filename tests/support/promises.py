@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from headworks.core.apply_config import with_derived
 from headworks.core.scheduling.fire_times import firings
 from headworks.model import codec
+from headworks.model.scheduling.triggers import Cron, Every, OnStart
 from headworks.model.state import Run, Status
-from headworks.model.triggers import Cron, Every, OnStart
 from headworks.names import instance_of, run_number, unit_of
 from support.simulated import Machine
 

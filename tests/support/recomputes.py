@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.history.files.storage import DirectoryStorage
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.operations.recompute.chain import Chain, Member, Order
 from headworks.operations.recompute.plan import plan_of
 from headworks.operations.recompute.processes import with_spools

@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 
 from headworks.model.events import UpgradeRequested
-from headworks.model.releases import Release, Upgrade
+from headworks.model.releases.releases import Release, Upgrade
+from headworks.model.scheduling.triggers import Manual, OnStart
 from headworks.model.specs import PlatformSpec, Probe, Ready, UnitSpec
 from headworks.model.state import Request
-from headworks.model.triggers import Manual, OnStart
 
 SMOKE = (Probe("http", "http://127.0.0.1:1/ready", every_s=1.0),)
 

@@ -9,13 +9,13 @@ from functools import cache
 from itertools import pairwise
 from zoneinfo import ZoneInfo
 
-from headworks.devices.labels import TopicLabels
+from headworks.historian.reports.running import ComputedReport, finished
 from headworks.history.files.row_groups import ANY_TIME
 from headworks.history.reports.computing import History, compute
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.readings import StoredDays
-from headworks.model.reports import MeasureSpec, ReportSpec, ShiftSpec
-from headworks.operations.reports.running import ComputedReport, finished
+from headworks.model.history.reports import MeasureSpec, ReportSpec, ShiftSpec
+from headworks.signals.labels import TopicLabels
 
 BERLIN = ZoneInfo("Europe/Berlin")
 SHIFTS = (ShiftSpec("early", 360), ShiftSpec("late", 840), ShiftSpec("night", 1320))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import Any
 
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.assemble import routes_of, source_of, target_of
 from headworks.stage.route import Route
 

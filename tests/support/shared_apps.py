@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from headworks.core.cluster.leader import Plan, decide
 from headworks.core.cluster.view import Cluster
-from headworks.model.assignments import (
+from headworks.model.cluster.assignments import (
     LATER,
     AppAssignment,
     AppReport,
@@ -23,7 +23,7 @@ from headworks.model.assignments import (
     PlacedUnit,
     Wanted,
 )
-from headworks.model.placement import Here, Node
+from headworks.model.cluster.placement import Here, Node
 from headworks.model.state import Now
 
 UPGRADE_STEPS = 2

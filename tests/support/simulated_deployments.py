@@ -20,16 +20,16 @@ from headworks.core.turn import Turn
 from headworks.home import Layout
 from headworks.host.releases.folders import AppFolder
 from headworks.model import events as e
-from headworks.model.assignments import FetchTask
-from headworks.model.conditions import ConditionRegistry
-from headworks.model.releases import Release
+from headworks.model.cluster.assignments import FetchTask
+from headworks.model.health.conditions import ConditionRegistry
+from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import State
 from headworks.store import Store
+from headworks.system.cluster.apps.app_registry import ThisNode
+from headworks.system.cluster.apps.cluster_apps import ClusterApps
+from headworks.system.cluster.members import ALIVE, NODES, Alive, Members
 from headworks.system.loop.loop import run
-from headworks.system.nodes.apps.app_registry import ThisNode
-from headworks.system.nodes.apps.cluster_apps import ClusterApps
-from headworks.system.nodes.members import ALIVE, NODES, Alive, Members
 from support.simulated_nodes import SimulatedNode, SimulatedSystem
 
 

@@ -1,8 +1,8 @@
 """Simulates a cluster of nodes and its store in simulated time, from one seed.
 
-Each node runs the production loop, with the members, leases, task records and awaited units of `system/nodes/`. System
-processes and whole nodes crash, boot freezes, links to the cluster store break or lose responses, wall clocks differ,
-and units move between nodes.
+Each node runs the production loop, with the members, leases, task records and awaited units of `system/cluster/`.
+System processes and whole nodes crash, boot freezes, links to the cluster store break or lose responses, wall clocks
+differ, and units move between nodes.
 
 `World` keeps its own record of every process. `violations` checks the invariants against that record.
 """
@@ -29,20 +29,20 @@ from headworks.errors import Error, Unavailable
 from headworks.model import actions as a
 from headworks.model import codec
 from headworks.model import events as e
-from headworks.model.leases import StartPermit, UnitHolder
-from headworks.model.placement import Assignments, Here
+from headworks.model.cluster.leases import StartPermit, UnitHolder
+from headworks.model.cluster.placement import Assignments, Here
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, Now, Run, State
 from headworks.names import unit_of
 from headworks.store import Store
 from headworks.store.errors import Unknown
 from headworks.store.types import Batch, Grant, GrantedLease, KeepAlive, Revoke, Token, Txn
+from headworks.system.cluster.apps.app_registry import ThisNode
+from headworks.system.cluster.apps.awaited_units import AwaitedUnits
+from headworks.system.cluster.leases.unit_leases import UnitLeases
+from headworks.system.cluster.members import ALIVE, NODES, Alive, Member, Members, node_key
+from headworks.system.cluster.mirror import encode
 from headworks.system.loop.loop import run
-from headworks.system.nodes.apps.app_registry import ThisNode
-from headworks.system.nodes.apps.awaited_units import AwaitedUnits
-from headworks.system.nodes.leases.unit_leases import UnitLeases
-from headworks.system.nodes.members import ALIVE, NODES, Alive, Member, Members, node_key
-from headworks.system.nodes.mirror import encode
 from headworks.system.runs.start_permits import LeasedStarts
 from support.store_memory import Memory
 
@@ -383,7 +383,7 @@ class SimulatedSystem:
         self._apply_share()
 
     def _join(self) -> AwaitedUnits:
-        """As `system/nodes/membership.py`. This object is the controller."""
+        """As `system/cluster/membership.py`. This object is the controller."""
         node, store = self.node, Store(self.node.link)
         alive = Alive("1", 0, self.world.now, place=f"{node.starts}:{node.name}")
         members = Members(NO_HOME, node.name, store, lambda: alive)
@@ -428,7 +428,7 @@ class SimulatedSystem:
         self._apply_share()
 
     def _apply_share(self) -> None:
-        """As in `system/nodes/apps/assignment.py`, moving tasks stay until they are released."""
+        """As in `system/cluster/apps/assignment.py`, moving tasks stay until they are released."""
         share = self.node.share
         kept = self.leases.keep_for_now(APP, [name for name in self.world.units if name not in share])
         desired = share | dict.fromkeys(kept)

@@ -1,6 +1,6 @@
 """A topic for the simulated machine, its reader, and a record of which run received each record.
 
-Like the real reader (system/triggers/input_watcher.py), it keeps no state that the loop has not committed. It reports
+Like the real reader (system/scheduling/input_watcher.py), it keeps no state that the loop has not committed. It reports
 matching records, and reports them again if it polls before the commit.
 """
 
@@ -13,10 +13,10 @@ import msgspec
 
 from headworks.model import codec
 from headworks.model import events as e
+from headworks.model.scheduling.trigger_input import InputItem, WatchedInput
+from headworks.model.scheduling.triggers import Data, OnStart
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Instance, Request
-from headworks.model.trigger_input import InputItem, WatchedInput
-from headworks.model.triggers import Data, OnStart
 from support import workloads
 from support.simulated import Behaviour, Machine
 

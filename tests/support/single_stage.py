@@ -6,7 +6,7 @@ import uuid
 
 from msgspec.structs import replace
 
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from support.stages import catch_up, produce, values
 
 SUM = "select n + coalesce(last_output.sum, 0) as sum, note from records"

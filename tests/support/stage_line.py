@@ -13,7 +13,7 @@ import pytest
 
 from headworks.connector_api.registry import parse_address
 from headworks.errors import Conflict, Unavailable
-from headworks.model.stages import StageSpec, group_of
+from headworks.model.stage.specs import StageSpec, group_of
 from headworks.stage import assemble
 from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect

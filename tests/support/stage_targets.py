@@ -18,7 +18,7 @@ from pathlib import Path
 import psycopg
 import pyarrow.parquet as pq
 
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.client.connect import connect
 from support.broker_server import running
 from support.postgresql import postgresql, program

@@ -20,7 +20,7 @@ import pytest
 
 from headworks.host.processes import thread_ticks
 from headworks.host.stage_workers import THREAD_NAME, worker_of
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage import assemble, delivery
 from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect

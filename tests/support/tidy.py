@@ -25,7 +25,7 @@ VAGUE_TYPES = {*VAGUE, "base", "abstract"}  # "base" is allowed in functions, wh
 DRIVERS: dict[str, str | tuple[str, ...]] = {
     "sqlite3": (
         "src/headworks/store/sqlite/",
-        "src/headworks/host/queries/database.py",
+        "src/headworks/host/smoke_tests/database.py",
         "src/headworks/records/sql/record_query.py",
         "src/headworks/records/sql/coverage.py",
         "src/headworks/records/sql/joins.py",
@@ -49,7 +49,7 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
     "psycopg": (
         "src/headworks/store/postgres",
         "src/headworks/connectors/postgresql/runtime/",
-        "src/headworks/host/queries/database.py",
+        "src/headworks/host/smoke_tests/database.py",
     ),
     "asyncpg": "src/headworks/store/postgres",
     "urllib3": "src/headworks/foundation/http_session.py",

@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import After, Cron, Every, Manual, OnStart, Trigger
 from headworks.model.specs import FinishBy, PlatformSpec, Restart, UnitSpec
 from headworks.model.state import Request
-from headworks.model.triggers import After, Cron, Every, Manual, OnStart, Trigger
 from support.simulated import Behaviour, Machine
 
 VERBS = ("start", "stop", "restart", "reload", "run", "hold", "unhold", "pause", "resume", "cancel")

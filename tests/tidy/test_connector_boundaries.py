@@ -25,11 +25,11 @@ STAGE_ADDRESS = re.compile(
 # Where the name of a connector means something other than the address of a stage
 OTHER_MEANINGS = {
     "postgresql": (
-        *("config/store_address.py", "store/cluster_engines.py", "system/nodes/store/store_routes.py"),  # the store
-        *("config/building/host_checks.py", "config/building/policies.py", "host/queries/"),  # SQL probes
+        *("config/store_address.py", "store/cluster_engines.py", "system/cluster/store/store_routes.py"),  # the store
+        *("config/building/host_checks.py", "config/building/policies.py", "host/smoke_tests/"),  # SQL probes
         *("config/importers/crontab.py", "config/reading/confinement.py", "operations/machine/"),  # the program
     ),
-    "sqlite": ("config/building/policies.py", "host/queries/"),  # SQL probes
+    "sqlite": ("config/building/policies.py", "host/smoke_tests/"),  # SQL probes
     "parquet": ("config/recipes/backup_task.py", "operations/offsite/attachments.py"),  # backups on S3
 }
 # Scripts that run servers, and lists of package extras

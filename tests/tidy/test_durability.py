@@ -40,8 +40,9 @@ UNSYNCED = {
         "operations/offsite/sandbox.py:*", "*/extraction.py:import_database", "operations/offsite/shipping.py:_fill",
         "operations/self_update/cluster.py:*", "nodes/openssh.py:start_*", "operations/releases/fetching.py:_download",
         "operations/hosted_store/dump.py:_read_local_copy", "operations/services/replicated.py:_load",
-        "operations/query/tables.py:_archive", "operations/query/conversion.py:_add", "stage/recompute/spool.py:flush",
-        "cli/remote/caller.py:*", "cli/remote/staging.py:*", "cli/remote/working_copy.py:_build_stage",
+        "historian/queries/tables.py:_archive", "historian/queries/conversion.py:_add",
+        "stage/recompute/spool.py:flush", "cli/remote/caller.py:*",
+        "cli/remote/staging.py:*", "cli/remote/working_copy.py:_build_stage",
         "cli/remote/file_swap.py:_swap", "cli/remote/relocation.py:copy_file", "operations/first_chart/drafting.py:*",
     ),
     "locks, sockets and requests to a running process": (
@@ -78,8 +79,8 @@ UNSYNCED = {
         "streams/log/segments.py:_set_aside", "recipes/etcd/member.py:_write_peer_certificate",
         "recipes/zookeeper/member.py:_exec_server", "recipes/zookeeper/member.py:run",
     ),
-    "the leader is found again after a start": ("system/nodes/ports/leader_routes.py:_confirm",),
-    "calls a `replace` method that is not Path.replace": ("system/nodes/ports/published_ports.py:_use_*",),
+    "the leader is found again after a start": ("system/cluster/ports/leader_routes.py:_confirm",),
+    "calls a `replace` method that is not Path.replace": ("system/cluster/ports/published_ports.py:_use_*",),
     "preallocated space without content": ("foundation/disk_reserve.py:take", "store/sqlite/file_space.py:maintain"),
     "development tools": ("cli/reference.py:*", "config/schema/describe.py:*", "host/failpoints.py:*"),
 }  # fmt: skip

@@ -25,7 +25,5 @@ def test_the_station_collects_archives_and_raises_its_alarm(windows: WindowsSite
     assert "pump-3" in windows.hw("values", "ls").stdout
     assert "pump-3" in windows.hw("stage", "try", "averages").stdout
     request = json.dumps({"topic": "readings", "history": True, "selection": {"fields": ["level"]}})
-    chart = windows.run(
-        PYTHON, "-m", "headworks.operations.charts", windows.home, "UTC", stdin=f"chart {request}\n" * 5
-    )
+    chart = windows.run(PYTHON, "-m", "headworks.historian.charts", windows.home, "UTC", stdin=f"chart {request}\n" * 5)
     assert '"pump-3"' in chart.stdout and '"warning":""' in chart.stdout

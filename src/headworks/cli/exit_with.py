@@ -34,8 +34,8 @@ from headworks.home import Layout, apps_directory
 from headworks.host.output.files import instances
 from headworks.host.output.follower import Follower
 from headworks.host.output.reader import LogQuery, read_logs
+from headworks.model.scheduling.triggers import After, Manual, OnStart
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.triggers import After, Manual, OnStart
 from headworks.names import resolve_all, short, short_names, unit_of
 from headworks.native.signals import NUMBERS
 from headworks.native.terminals import HANGUP_SIGNALS

@@ -16,7 +16,7 @@ from headworks.client.responses import Units
 from headworks.errors import Error
 from headworks.foundation.durations import duration
 from headworks.model.label_selectors import read_label
-from headworks.model.selection import Selector
+from headworks.model.supervision.selection import Selector
 from headworks.names import unit_of
 
 Function = TypeVar("Function", bound=Callable[..., Any])

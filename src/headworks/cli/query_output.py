@@ -15,7 +15,7 @@ from headworks.cli.text import cells
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.spreadsheet_text import escape_formula
-from headworks.operations.query.engine import NESTED, Result
+from headworks.historian.queries.engine import NESTED, Result
 
 ROWS_MAX, CHARACTERS_MAX = 100_000, 32_000_000  # of a table or JSON result
 PADDING_MAX = 80

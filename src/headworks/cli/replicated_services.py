@@ -11,7 +11,7 @@ from headworks.home import Layout
 
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan
-    from headworks.model.replication import Definition
+    from headworks.model.cluster.replication import Definition
 
 SHUTDOWN_CHECK_TIMEOUT_S = 150.0
 PING_TIMEOUT_S = 5.0

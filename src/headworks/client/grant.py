@@ -85,7 +85,7 @@ def stored_holder(home: Path, credential: str) -> GrantHolder:
     from msgspec import DecodeError
 
     from headworks.host.grant_files import read_grants
-    from headworks.model.grants import role_of
+    from headworks.model.access.grants import role_of
 
     try:
         match = read_grants(home, time.time()).lookup(credential, time.time())

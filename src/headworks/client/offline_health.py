@@ -20,7 +20,7 @@ from headworks.core.health.readings_over_time import ReadingHistory
 from headworks.errors import NotFound
 from headworks.home import Layout
 from headworks.host.machine.machine_reader import MachineReader
-from headworks.model.health import SEPARATOR, HealthPart, HealthReport, HealthState, all_parts, group, part
+from headworks.model.health.tree import SEPARATOR, HealthPart, HealthReport, HealthState, all_parts, group, part
 
 BETWEEN_S = 0.5  # interval between the two readings that measure load
 PROCESSES = "processes"

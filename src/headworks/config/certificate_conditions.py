@@ -17,9 +17,9 @@ from headworks.errors import Error
 from headworks.foundation.durations import span
 from headworks.foundation.file_timeouts import map_with_timeout
 from headworks.home import Layout
-from headworks.model.conditions import Condition, Kind
-from headworks.model.proxy import certificate_secret
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.supervision.proxy import certificate_secret
 from headworks.names import short
 
 READ_TIMEOUT_S = 2.0  # a file may be on a hung network mount

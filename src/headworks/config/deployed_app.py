@@ -46,12 +46,12 @@ from headworks.config.schema.validate import ValidationContext, find_node, repor
 from headworks.config.secrets import referenced_secrets
 from headworks.errors import NotFound, Refused
 from headworks.home import Layout, apps_directory
-from headworks.model.bindings import provisions_of
-from headworks.model.installations import Installation
 from headworks.model.limits import NAME, RELEASE
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.recipes.bindings import provisions_of
+from headworks.model.releases.installations import Installation
+from headworks.model.releases.releases import OF_PLATFORM
+from headworks.model.scheduling.triggers import File
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
-from headworks.model.triggers import File
 
 APP_FILES = ("app.yaml", "app.yml")
 NEEDED_EARLY = frozenset({"triggers", "watch", "description", "labels", "content"})  # fields that are never expanded

@@ -10,7 +10,7 @@ from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.variable_scopes import text_of
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode, core_value
-from headworks.model.installations import Installation
+from headworks.model.releases.installations import Installation
 
 _SECRET = re.compile(r"(?<!\$)((?:\$\$)*\$\{secret:)([\w.-]+)", re.ASCII)
 

@@ -64,12 +64,12 @@ from headworks.config.schema.units import Class, Service, Task
 from headworks.config.schema.validate import ValidationContext, report_variable, validate_section, warn_of_passwords
 from headworks.config.schema.yaml_snippets import as_list, command_argv
 from headworks.home import Layout
-from headworks.model import bindings
-from headworks.model.dashboards import DashboardSpec
+from headworks.model.cluster.replication import Definition
 from headworks.model.digests import config_digest
+from headworks.model.history.dashboards import DashboardSpec
+from headworks.model.history.reports import ReportSpec, ShiftSpec
 from headworks.model.limits import DISK_LIMIT_MIN, NAME
-from headworks.model.replication import Definition
-from headworks.model.reports import ReportSpec, ShiftSpec
+from headworks.model.recipes import bindings
 from headworks.model.specs import (
     AlertSettings,
     BrokerSpec,

@@ -1,6 +1,6 @@
 """The values of `${node}` and `${label:NAME}`. A standalone platform is named `local` and has no labels.
 
-`nodes/identity.py` and `system/nodes/members.py` write the files that are read here, so both work offline.
+`nodes/identity.py` and `system/cluster/members.py` write the files that are read here, so both work offline.
 """
 
 from __future__ import annotations

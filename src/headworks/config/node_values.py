@@ -19,7 +19,7 @@ from headworks.config.reading.variables import Reference, VariableError, expand,
 from headworks.connector_api.lists.device_lists import Row, pack, unpack
 from headworks.connector_api.lists.node_lists import grouped, with_values
 from headworks.foundation.regexes import regex
-from headworks.model.stages import BY_NODE, StageSpec
+from headworks.model.stage.specs import BY_NODE, StageSpec
 
 Lookup = Callable[[Reference], str | None]
 _NUMBER = regex(r"[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?", re.ASCII)

@@ -43,12 +43,11 @@ from headworks.connector_api.registry import shown_address
 from headworks.foundation.durations import duration_text
 from headworks.foundation.redact import Redactor
 from headworks.home import Layout
-from headworks.model.bindings import ACCOUNTS
 from headworks.model.changes import SettingChange
-from headworks.model.containers import Container
+from headworks.model.cluster.placement import NodeChoice
 from headworks.model.digests import config_digest, run_settings
-from headworks.model.placement import NodeChoice
-from headworks.model.resource_limits import ResourceLimits
+from headworks.model.recipes.bindings import ACCOUNTS
+from headworks.model.scheduling.triggers import After, Cron, Data, Every, File, Hours, StoreChange, Trigger
 from headworks.model.specs import (
     EnvFile,
     FinishBy,
@@ -57,8 +56,9 @@ from headworks.model.specs import (
     TopicSpec,
     UnitSpec,
 )
-from headworks.model.stages import StageSpec
-from headworks.model.triggers import After, Cron, Data, Every, File, Hours, StoreChange, Trigger
+from headworks.model.stage.specs import StageSpec
+from headworks.model.supervision.containers import Container
+from headworks.model.supervision.resource_limits import ResourceLimits
 from headworks.schedules.calendar import Calendar, DayRule
 from headworks.streams.kafka.connection import ClusterConnection
 

@@ -13,7 +13,7 @@ import msgspec
 from headworks.model.compatibility import UsedSetting, used_settings
 from headworks.model.home_format import FORMAT, FORMATS
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import calls_latest
+from headworks.model.stage.specs import calls_latest
 
 _STRING_OR_COMMENT = r"""(?s)'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?\*/"""  # in SQL
 

@@ -34,10 +34,10 @@ from headworks.config.reading.variables import EARLY, LATE, Embed, Reference, Va
 from headworks.config.secrets import read_password, read_secret
 from headworks.errors import Refused
 from headworks.home import apps_directory
-from headworks.model.containers import Container
-from headworks.model.proxy import CONSOLE_RELAY_COMMAND
 from headworks.model.specs import EnvFile, Probe, Ready, UnitSpec
-from headworks.model.stages import STAGE_VARIABLE, StageSpec, quote_password
+from headworks.model.stage.specs import STAGE_VARIABLE, StageSpec, quote_password
+from headworks.model.supervision.containers import Container
+from headworks.model.supervision.proxy import CONSOLE_RELAY_COMMAND
 from headworks.names import number_of
 from headworks.native import IS_WINDOWS
 from headworks.native.programs import SYSTEM_PATH, find_program, has_directory, inherited_environment

@@ -1,4 +1,4 @@
-"""Writes the secrets of one home together with their versions (`model/secrets.py`).
+"""Writes the secrets of one home together with their versions (`model/access/secrets.py`).
 
 A version record maps fingerprints to versions, and applies only while the file has that content. So a manual edit makes
 a secret local. The record is written first and retains the previous entry, which makes a change atomic.
@@ -22,7 +22,7 @@ from headworks.config.secrets import GENERATED_BYTES, read_secret
 from headworks.errors import NotFound, Refused
 from headworks.foundation import files
 from headworks.home import Layout
-from headworks.model.secrets import SecretCopy, SecretVersion, next_version
+from headworks.model.access.secrets import SecretCopy, SecretVersion, next_version
 from headworks.native.locks import lock_file, open_lock
 
 _UNAPPLIED = ".unapplied"

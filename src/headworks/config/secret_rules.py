@@ -16,7 +16,7 @@ from headworks.config.reading.private_values import possible_secrets
 from headworks.foundation.redact import is_secret_name
 from headworks.foundation.regexes import regex
 from headworks.model.specs import Probe
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 
 AMBIGUOUS_CHARS_MIN = 8  # `SORT_KEY=name` is not a secret, but `APP_KEY=c2VjcmV0` is
 _ABBREVIATION = regex(r"(?:^|[_.-]|db|pg|ssh|require)pass$|[_.-]pwd?$", re.IGNORECASE)

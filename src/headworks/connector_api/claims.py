@@ -12,7 +12,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from headworks.errors import Conflict
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 
 TAG = re.compile(r"\.w([0-9a-f]{12})-[0-9a-f]{8}")  # the origin, and a digest of the rest of the identity
 

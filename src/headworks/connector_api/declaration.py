@@ -12,7 +12,7 @@ from urllib.parse import unquote
 from headworks import deprecations
 from headworks.connector_api.lists.formats import HostsFormat, TagsFormat
 from headworks.foundation.durations import duration
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 UNRESOLVED = "x"  # replaces each `${…}` while the configuration is validated
 COMMIT_INTERVAL_S = 1.0

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 if TYPE_CHECKING:
     from headworks.streams.log.record_batch import Record

@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from headworks.connector_api.declaration import FieldProblem
 from headworks.foundation.durations import duration
-from headworks.model.device_values import UNITS_PER_S, parse_zone
-from headworks.model.field_types import FLOAT64, FRACTIONAL, INTEGER_BITS, TEXT, FieldType, parse_type
-from headworks.model.stages import Address
+from headworks.model.records.field_types import FLOAT64, FRACTIONAL, INTEGER_BITS, TEXT, FieldType, parse_type
+from headworks.model.signals.device_values import UNITS_PER_S, parse_zone
+from headworks.model.stage.specs import Address
 
 FIELDS_MAX, DEFINITION_CHARS_MAX = 900, 1000
 ARRIVAL, TIMESTAMPTZ = "arrival_time", FieldType("timestamptz")

@@ -16,7 +16,7 @@ from headworks.connector_api.declaration import (
 )
 from headworks.connector_api.registry import SCHEMES
 from headworks.connector_api.topics import TOPIC
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 DEFAULT_EVERY = "10s"
 

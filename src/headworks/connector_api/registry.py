@@ -20,7 +20,7 @@ from headworks.connector_api.declaration import (
 from headworks.connector_api.topics import SHARED_SCHEME, TOPIC
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
-from headworks.model.stages import SHARED, Address, StageSpec, shared_name
+from headworks.model.stage.specs import SHARED, Address, StageSpec, shared_name
 
 
 def _import_declarations() -> list[ModuleType]:

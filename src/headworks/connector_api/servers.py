@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 from headworks.connector_api.declaration import Problem
 from headworks.foundation.client_tls import FILE_OPTIONS, ClientTls
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 _HOST = re.compile(r"(?:[\w-]{1,63}\.)*[\w-]{0,63}|[0-9a-f.]*:[0-9a-f:.]+", re.ASCII)
 

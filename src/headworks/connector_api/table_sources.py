@@ -7,7 +7,7 @@ from headworks.connector_api.declaration import (
     any_text,
     interval,
 )
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 CAPTURE = "capture"
 TABLES = "tables"  # an option of change capture, and the name of such a source, which outlasts changes of the list

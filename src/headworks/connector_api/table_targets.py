@@ -5,7 +5,7 @@ from __future__ import annotations
 from headworks.connector_api.declaration import Option, OptionCheck, Problem, any_text, choice
 from headworks.connector_api.retention import check_retention
 from headworks.connector_api.table_sources import TABLES
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 FROM_SOURCE = "*"  # in `table` and `upsert`: as in the captured source
 NANOSECONDS = {"days": 86_400 * 10**9, "s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}  # by unit of `epoch`

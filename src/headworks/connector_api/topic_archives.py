@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from headworks.connector_api.registry import ARCHIVE_KINDS, LOCAL_ARCHIVE_KINDS, connectors_of
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import Address, StageSpec, without_topic_options
+from headworks.model.stage.specs import Address, StageSpec, without_topic_options
 from headworks.names import short
 
 

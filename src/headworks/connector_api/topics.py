@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from headworks.connector_api.declaration import Scheme, split_path
-from headworks.model.stages import Address, is_topic
+from headworks.model.stage.specs import Address, is_topic
 
 SHARED_SCHEME = "kafka"  # the connector that reads and writes `shared:` topics
 TOPIC_SLOTS = "headworks.stage.positions.topic_slots:TopicSlots"

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from headworks.connector_api.declaration import FIELDS_SINCE, Connector, Option
 from headworks.connector_api.registry import SOURCES, TARGETS, connector_by_prefix
 from headworks.model.compatibility import UsedSetting
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 
 
 def used_features(stage: StageSpec) -> Iterator[UsedSetting]:

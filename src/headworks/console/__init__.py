@@ -31,8 +31,8 @@ filters in the URL (`view.set`) and registers cleanup callbacks (`view.leave`). 
 spacing variables at the top of `static/console.css`.
 
 A platform may have 10,000 units, so pages never fetch them all. The server filters, sorts and paginates
-(`model/unit_list.py`) and sends updates only for visible rows (`shown_rows.py`). Use `known.counts` for totals and
-`loadNames()` for all unit names.
+(`model/supervision/unit_list.py`) and sends updates only for visible rows (`shown_rows.py`). Use `known.counts` for
+totals and `loadNames()` for all unit names.
 
 The console uses no inline scripts or styles and no absolute URLs, and works under any path prefix. Its only third-party
 code is uPlot, which `static/chart.js` wraps.

@@ -18,7 +18,7 @@ import msgspec
 from headworks.console.platform_calls import OK, SharedAnswers
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Unavailable
-from headworks.model.conditions import Kind
+from headworks.model.health.conditions import Kind
 from headworks.names import EVERY, on_node, split_node, unit_of
 
 POLL_S = 5.0

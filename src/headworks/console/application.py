@@ -56,7 +56,7 @@ from headworks.foundation.http_client import with_query
 from headworks.foundation.http_server import json_response
 from headworks.foundation.redact import digest_of
 from headworks.model.limits import CONSOLE_SESSION_S
-from headworks.model.unit_list import UnitQuery, select
+from headworks.model.supervision.unit_list import UnitQuery, select
 from headworks.names import EVERY
 
 TABS_MAX = 200

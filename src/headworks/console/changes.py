@@ -29,7 +29,7 @@ from headworks.console.output_changes import OutputChanges, OutputFollower
 from headworks.console.platform_calls import SharedAnswers
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Error
-from headworks.model.unit_list import ListedUnit, UnitShape, count, full_name, with_texts
+from headworks.model.supervision.unit_list import ListedUnit, UnitShape, count, full_name, with_texts
 from headworks.names import EVERY, on_node
 
 RETRY_DELAY_S = 0.5

@@ -1,4 +1,4 @@
-"""Passes charts and reports to `operations/charts/`, whose process keeps the console responsive and ends when idle."""
+"""Passes charts and reports to `historian/charts/`, whose process keeps the console responsive and ends when idle."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class ChartProcess:
     """Started on demand. Requests take turns."""
 
     def __init__(self, home: Path, zone: str) -> None:
-        self._command = (sys.executable, "-X", "utf8", "-P", "-m", "headworks.operations.charts", str(home), zone)
+        self._command = (sys.executable, "-X", "utf8", "-P", "-m", "headworks.historian.charts", str(home), zone)
         self._scratch = home / Layout.CONSOLE_SCRATCH
         self._lock = asyncio.Lock()
         self._process: Process | None = None

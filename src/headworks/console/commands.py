@@ -13,7 +13,7 @@ from headworks.client.change_origin import USER_VARIABLE
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.regexes import regex
-from headworks.model.stages import is_topic
+from headworks.model.stage.specs import is_topic
 
 PREVIEW_RECORDS, PREVIEW_S, PREVIEW_CHARS_MAX = 5, 60.0, 20_000
 _HW = (sys.executable, "-X", "utf8", "-P", "-c", "from headworks.cli.entry_point import run; run()")

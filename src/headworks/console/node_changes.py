@@ -21,7 +21,7 @@ from headworks.client import Client
 from headworks.errors import Error, from_dict
 from headworks.foundation.http_client import with_query
 from headworks.home import Layout
-from headworks.model.unit_list import UnitShape
+from headworks.model.supervision.unit_list import UnitShape
 
 POLL_INTERVAL_S = 2.0
 INTERVAL_PER_UNIT_S = 0.0004  # minimum polling interval per remote unit

@@ -1,4 +1,4 @@
-"""Serves reports, which the chart process computes in time slices (`operations/charts/report_jobs.py`).
+"""Serves reports, which the chart process computes in time slices (`historian/charts/report_jobs.py`).
 
 Spreadsheets use the URLs under `api/v1/`, which accept and ask for Basic authentication. The console's pages use the
 same ones without that prefix, where an expired session does not make the browser ask for a password.

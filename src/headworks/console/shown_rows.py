@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from headworks.console.changes import KnownUnit
-from headworks.model.unit_list import UnitQuery, select
+from headworks.model.supervision.unit_list import UnitQuery, select
 
 ROWS_MAX = 500
 

@@ -33,9 +33,9 @@ from headworks.core.supervision.start_blockers import effect_of_pause
 from headworks.model.digests import run_digest
 from headworks.model.events import ConfigApplied
 from headworks.model.keys import PLATFORM_KEY, retired_key, spec_key, trigger_state_key
+from headworks.model.scheduling.triggers import Hours, OnStart
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import PLATFORM_START, Instance, Now, Start, State, TriggerState
-from headworks.model.triggers import Hours, OnStart
 from headworks.schedules.windows import is_open
 
 CHANGED_MAX = 1000  # changed units listed in a request

@@ -40,9 +40,9 @@ from headworks.core.supervision.lifecycle import INPUT_OF
 from headworks.core.supervision.supervise import AUTOMATIC_RESTART, restart_budget
 from headworks.model import actions as a
 from headworks.model.keys import instance_key, retired_key
-from headworks.model.proxy import RunRoute
+from headworks.model.scheduling.triggers import After, Hours
 from headworks.model.state import Exit, Instance, Now, Run, RunHistory, Start, Status
-from headworks.model.triggers import After, Hours
+from headworks.model.supervision.proxy import RunRoute
 
 
 def apply(draft: Draft, decision: a.Decision, now: Now) -> None:

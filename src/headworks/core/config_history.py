@@ -14,7 +14,7 @@ from headworks.core.draft import Draft, put_release
 from headworks.core.releases.deployed_apps import releases_of
 from headworks.model.events import ConfigApplied
 from headworks.model.keys import release_key
-from headworks.model.releases import OF_FILES, Release
+from headworks.model.releases.releases import OF_FILES, Release
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import Now, State
 

@@ -17,6 +17,7 @@ from headworks.core.scheduling import pools
 from headworks.core.supervision import lifecycle
 from headworks.core.supervision.dependencies import is_observed_remotely, outlived_by
 from headworks.model.actions import Effect, RecordFirings
+from headworks.model.cluster.remote_dependencies import Reached, reached_name
 from headworks.model.events import HistoryEvent
 from headworks.model.keys import (
     deployment_key,
@@ -26,12 +27,11 @@ from headworks.model.keys import (
     request_key,
     trigger_state_key,
 )
-from headworks.model.releases import Deployment, Release
-from headworks.model.remote_dependencies import Reached, reached_name
+from headworks.model.releases.releases import Deployment, Release
+from headworks.model.scheduling.trigger_input import TriggerInput
+from headworks.model.scheduling.triggers import After, Data, File
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Exit, Instance, Now, PreviousSpec, Request, Run, Start, State, Status, TriggerState
-from headworks.model.trigger_input import TriggerInput
-from headworks.model.triggers import After, Data, File
 from headworks.names import instance_of
 
 PLANNED_MAX = 100  # scheduled times listed in one event

@@ -13,7 +13,8 @@ from typing import Any
 
 import msgspec
 
-from headworks.core import alert_controls, alerts, apply_config
+from headworks.core import apply_config
+from headworks.core.alarms import alerts, controls
 from headworks.core.cluster import (
     apply_assignment,
     leases,
@@ -38,13 +39,13 @@ from headworks.core.scheduling import changed_files, data_triggers, overlap
 from headworks.core.supervision import operator_requests, restart, routing
 from headworks.model import events as e
 from headworks.model.actions import End, ForgetRun
-from headworks.model.alert_controls import AlertControlsChanged
-from headworks.model.alerts import AlertAcknowledged, AlertsSeen
+from headworks.model.alarms.alerts import AlertAcknowledged, AlertsSeen
+from headworks.model.alarms.controls import AlertControlsChanged
 from headworks.model.keys import PLATFORM_KEY
-from headworks.model.proxy import PortAssigned, RunDrained, RunRouted
+from headworks.model.scheduling.triggers import OnStart, StoreChange
 from headworks.model.specs import UnitSpec
 from headworks.model.state import NOT_READY, Exit, Instance, Now, Run, State, Status
-from headworks.model.triggers import OnStart, StoreChange
+from headworks.model.supervision.proxy import PortAssigned, RunDrained, RunRouted
 from headworks.names import instance_of
 
 RECENT_FAILURES_MAX = 1000
@@ -471,6 +472,6 @@ _HANDLERS: dict[type, Callable[[Draft, Any, Now], None]] = {
     RunDrained: routing.drained,
     AlertsSeen: alerts.record_changes,
     AlertAcknowledged: alerts.acknowledge,
-    AlertControlsChanged: alert_controls.merge,
+    AlertControlsChanged: controls.merge,
     e.HistoryEvent: lambda draft, event, _: draft.events.append(event),
 }

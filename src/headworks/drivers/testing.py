@@ -18,7 +18,7 @@ from typing import Any, ClassVar, Literal
 from headworks.connector_api.polling.devices import parse_options, resolve_stage
 from headworks.connector_api.polling.driver import Driver
 from headworks.drivers.faulty_relay import LOOPBACK, Fault, FaultyRelay, faulty_relay, unchanged
-from headworks.model.stages import Address, StageSpec
+from headworks.model.stage.specs import Address, StageSpec
 from headworks.native import event_loop
 from headworks.stage.polling.lines import DeviceState, PolledLine
 

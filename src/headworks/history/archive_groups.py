@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from headworks.connector_api.registry import ARCHIVE_KINDS
-from headworks.model.stages import stage_of_group, target_of_group
+from headworks.model.stage.specs import stage_of_group, target_of_group
 from headworks.streams.client.dead_letters import original_of
 from headworks.streams.log.record_batch import Record
 

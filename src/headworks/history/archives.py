@@ -17,7 +17,7 @@ from headworks.foundation.durations import duration
 from headworks.foundation.installer import install_command
 from headworks.history.archive_groups import archive_of
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import Address, group_of, stage_in
+from headworks.model.stage.specs import Address, group_of, stage_in
 from headworks.names import short, split_app
 from headworks.streams.client.interface import KafkaClient
 

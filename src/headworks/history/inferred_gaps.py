@@ -29,7 +29,7 @@ from headworks.history.files.original_files import Head
 from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
 from headworks.history.overlap import GROUP_RECORDS, RECORDS_MAX
 from headworks.history.topic_chunks import OffsetRanges, chunks_in
-from headworks.model.positions import topic_id
+from headworks.model.stage.positions import topic_id
 from headworks.streams.client.interface import KafkaClient
 
 

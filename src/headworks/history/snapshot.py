@@ -28,7 +28,7 @@ from headworks.history.inferred_gaps import ArchiveGaps, Continuity
 from headworks.history.overlap import unarchived_ranges
 from headworks.history.topic_chunks import OffsetRanges, TopicPart, offset_ranges
 from headworks.history.topic_coverage import TopicCoverage
-from headworks.model.positions import topic_id
+from headworks.model.stage.positions import topic_id
 from headworks.streams.client.dead_letters import Original
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.topic_lookup import id_of

@@ -6,7 +6,7 @@ only the first and last chunk of a partition.
 
 A chunk omits the copies that a redrive has appended, because their originals are in the topic too.
 
-Read next: `operations/query/conversion.py`, `operations/charts/topic_scan.py`.
+Read next: `historian/queries/conversion.py`, `historian/charts/topic_scan.py`.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from itertools import islice
 from headworks.errors import NotFound
 from headworks.history.coverage import Gap, covering, joined
 from headworks.history.topic_chunks import chunks_in
-from headworks.model.positions import Position, topic_id
+from headworks.model.stage.positions import Position, topic_id
 from headworks.streams.client.deletions import deletions_of
 from headworks.streams.client.interface import END, KafkaClient
 from headworks.streams.client.topic_lookup import id_of

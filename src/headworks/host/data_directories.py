@@ -29,7 +29,7 @@ from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.containers.owned_files import reclaim, run_unshared
 from headworks.model.specs import UnitSpec
-from headworks.model.volumes import volume_path
+from headworks.model.supervision.volumes import volume_path
 from headworks.names import short
 from headworks.native.accounts import account_named, account_of, effective_uid, gid_named, groups_of
 from headworks.native.files import O_DIRECTORY, O_NOFOLLOW, open_descriptor, set_mode, set_owner, sync_all

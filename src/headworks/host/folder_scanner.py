@@ -9,7 +9,7 @@ the names if a directory has changed, and stats only files with a new name or in
 to detect rewrites in place and changes that the directory's mtime does not reflect. Both intervals grow with the number
 of names, which bounds CPU usage.
 
-Used by `system/triggers/new_files.py` and `system/triggers/changed_files.py`. Read next: `glob_listing.py`.
+Used by `system/scheduling/new_files.py` and `system/scheduling/changed_files.py`. Read next: `glob_listing.py`.
 """
 
 from __future__ import annotations

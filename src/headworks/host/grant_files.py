@@ -15,7 +15,7 @@ import msgspec
 from headworks.foundation import files
 from headworks.foundation.redact import digest_of
 from headworks.home import Layout
-from headworks.model.grants import AccessGrant, AccessState, Credential
+from headworks.model.access.grants import AccessGrant, AccessState, Credential
 
 
 class ConsoleEntry(msgspec.Struct, frozen=True):

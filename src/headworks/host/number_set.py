@@ -3,7 +3,7 @@
 The format is sorted, little-endian, eight bytes per number. Files are immutable, so a commit that refers to one can
 rely on its content. A corrupt byte loses one number.
 
-Used by `system/triggers/new_files.py` to remember processed files.
+Used by `system/scheduling/new_files.py` to remember processed files.
 """
 
 from __future__ import annotations

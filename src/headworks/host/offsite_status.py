@@ -16,7 +16,7 @@ from headworks.foundation import files
 from headworks.foundation.durations import span
 from headworks.foundation.timeline import Moment
 from headworks.home import Layout
-from headworks.model.conditions import Condition, Kind
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.offsite import TASK, OffsiteSettings
 
 GRACE_S = 600.0  # in addition to two intervals

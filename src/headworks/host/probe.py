@@ -3,7 +3,7 @@
 `http` needs a successful status, and `tcp` an accepted connection. Both count only if the run itself responded
 (`port_owners.py`), not another program on its port or another instance that shares its socket (`run_connection.py`).
 
-`sql` and `jmx` query one value through a helper program (`queries/query.py`).
+`sql` and `jmx` query one value through a helper program (`smoke_tests/query.py`).
 
 `exec` needs exit status 0. It runs with the unit's environment, directory and user, and its process group is killed on
 timeout. Output goes to a memory file instead of a pipe, so leftover processes cannot block the probe.
@@ -36,10 +36,10 @@ from headworks.foundation.http_client import (
 )
 from headworks.host.port_owners import CheckedRun, Processes, foreign_listener
 from headworks.host.process_exit import wait_for_exit
-from headworks.host.queries import query
 from headworks.host.run_connection import Address, connect, connect_to_run
-from headworks.model.proxy import NO_SERVER_ERROR
+from headworks.host.smoke_tests import query
 from headworks.model.specs import Probe
+from headworks.model.supervision.proxy import NO_SERVER_ERROR
 from headworks.native.accounts import account_named, real_uid
 from headworks.native.files import read_at, write_at
 from headworks.native.memory import anonymous_file

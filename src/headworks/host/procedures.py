@@ -13,7 +13,7 @@ import msgspec
 
 from headworks.errors import Conflict, Corrupt
 from headworks.home import Layout
-from headworks.model.conditions import Condition, Kind
+from headworks.model.health.conditions import Condition, Kind
 from headworks.native.locks import lock_file, open_lock
 
 JOURNAL = "journal.json"

@@ -1,6 +1,6 @@
 """List and shut down the sockets of another process of the same user. All functions block: call them in a thread.
 
-Used by `system/nodes/ports/nginx_control.py` and `system/nodes/ports/dead_peers.py`.
+Used by `system/cluster/ports/nginx_control.py` and `system/cluster/ports/dead_peers.py`.
 """
 
 from __future__ import annotations

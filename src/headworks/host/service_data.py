@@ -16,7 +16,7 @@ from headworks.foundation.durations import span
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
 from headworks.host.procedures import Record, read_record, unfinished
-from headworks.model.conditions import Condition, Kind
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.specs import UnitSpec
 from headworks.names import short
 

@@ -11,8 +11,8 @@ from typing import Literal
 
 import msgspec
 
+from headworks.model.scheduling.trigger_input import TriggerInput
 from headworks.model.state import Start, Status
-from headworks.model.trigger_input import TriggerInput
 
 # --- decisions
 

@@ -26,12 +26,12 @@ from typing import Any
 
 import msgspec
 
-from headworks.model.alert_controls import AlertControls
-from headworks.model.alerts import Alert
-from headworks.model.dashboards import DashboardSpec
+from headworks.model.alarms.alerts import Alert
+from headworks.model.alarms.controls import AlertControls
+from headworks.model.history.dashboards import DashboardSpec
+from headworks.model.history.reports import ReportSpec, ShiftSpec
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY, request_in, split_app_key
-from headworks.model.releases import Deployment, Release
-from headworks.model.reports import ReportSpec, ShiftSpec
+from headworks.model.releases.releases import Deployment, Release
 from headworks.model.specs import (
     AlertSettings,
     BrokerSpec,

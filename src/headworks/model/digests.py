@@ -17,10 +17,10 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from headworks.model.compatibility import PREVIEW, spec_fields
-from headworks.model.containers import Container
-from headworks.model.proxy import ServiceProxy
 from headworks.model.specs import AlertSettings, PlatformSpec, Probe, TopicSpec, UnitSpec, Upgrade
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
+from headworks.model.supervision.containers import Container
+from headworks.model.supervision.proxy import ServiceProxy
 
 _Digest = Literal["run", "config"]
 _Counted = Literal["always", "if set", "never"]

@@ -4,7 +4,7 @@ File names, arguments and output are bytes. Python decodes invalid UTF-8 to lone
 a store entry or an API response. Such a byte is therefore written as `\xf6`, and restored for the program that receives
 the file. If a name itself contains such a sequence, its backslash becomes `\x5c`.
 
-Used by `system/triggers/input_watcher.py` and `system/runs/run_input.py` for file names, and by
+Used by `system/scheduling/input_watcher.py` and `system/runs/run_input.py` for file names, and by
 `system/loop/controller.py` for all strings in events.
 """
 

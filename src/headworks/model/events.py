@@ -11,18 +11,18 @@ from typing import Any, Literal
 
 import msgspec
 
-from headworks.model.alert_controls import AlertControlsChanged
-from headworks.model.alerts import AlertAcknowledged, AlertsSeen
-from headworks.model.leases import TaskRecord
-from headworks.model.placement import Here
-from headworks.model.provisions import Client
-from headworks.model.proxy import PortAssigned, RunDrained, RunRouted
-from headworks.model.releases import Release, SourceCheck
-from headworks.model.remote_dependencies import RemoteUnits
+from headworks.model.alarms.alerts import AlertAcknowledged, AlertsSeen
+from headworks.model.alarms.controls import AlertControlsChanged
+from headworks.model.cluster.leases import TaskRecord
+from headworks.model.cluster.placement import Here
+from headworks.model.cluster.remote_dependencies import RemoteUnits
+from headworks.model.recipes.provisions import Client
+from headworks.model.releases.releases import Release, SourceCheck
+from headworks.model.scheduling.trigger_input import InputItem, MovedMarks, RunInput
+from headworks.model.scheduling.triggers import Data, File
 from headworks.model.specs import PlatformSpec, UnitSpec, Watch
 from headworks.model.state import Exit, Request
-from headworks.model.trigger_input import InputItem, MovedMarks, RunInput
-from headworks.model.triggers import Data, File
+from headworks.model.supervision.proxy import PortAssigned, RunDrained, RunRouted
 
 
 class BootSeen(msgspec.Struct, frozen=True):

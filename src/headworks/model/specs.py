@@ -15,18 +15,18 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from headworks.model.cluster.edge_access import UnitAccess
+from headworks.model.cluster.placement import Here, Needs, NodeChoice
 from headworks.model.compatibility import RESTARTS, Since
-from headworks.model.containers import Container
-from headworks.model.dashboards import DashboardSpec
-from headworks.model.edge_access import UnitAccess
-from headworks.model.placement import Here, Needs, NodeChoice
-from headworks.model.provisions import Binding, Provision
-from headworks.model.proxy import ServiceProxy
-from headworks.model.reports import ReportSpec, ShiftSpec
-from headworks.model.resource_limits import ResourceLimits
-from headworks.model.stages import StageSpec
-from headworks.model.triggers import Condition, Cron, Trigger
-from headworks.model.volumes import VolumeSpec
+from headworks.model.history.dashboards import DashboardSpec
+from headworks.model.history.reports import ReportSpec, ShiftSpec
+from headworks.model.recipes.provisions import Binding, Provision
+from headworks.model.scheduling.triggers import Condition, Cron, Trigger
+from headworks.model.stage.specs import StageSpec
+from headworks.model.supervision.containers import Container
+from headworks.model.supervision.proxy import ServiceProxy
+from headworks.model.supervision.resource_limits import ResourceLimits
+from headworks.model.supervision.volumes import VolumeSpec
 from headworks.names import split_instance
 
 Kind = Literal["service", "task"]
@@ -128,7 +128,7 @@ class EnvFile(msgspec.Struct, frozen=True):
 
 
 class Upgrade(msgspec.Struct, frozen=True):
-    """How a unit's instances move to a new release. Only deployed apps have releases (`releases.py`)."""
+    """How a unit's instances move to a new release. Only deployed apps have releases (`releases/releases.py`)."""
 
     sequence: int = 0  # units with equal numbers are upgraded together, lower numbers first
     smoke: tuple[Probe, ...] = ()  # tests of each new run, which decide whether the upgrade continues
@@ -150,7 +150,7 @@ class Publish(msgspec.Struct, frozen=True):
     port: int  # nodes reach it at 127.0.0.1 with this number
     name: str = ""  # browsers reach it at https://NAME; empty: not served to browsers
     rate_limit: int = 1000  # browser requests per second and client address; 0: unlimited
-    # Only in the announcements of nodes (`system/nodes/ports/published_ports.py`):
+    # Only in the announcements of nodes (`system/cluster/ports/published_ports.py`):
     # `port` then stands for the router of this service
     proxy: Annotated[ServiceProxy | msgspec.UnsetType, Since("0.3.0", restarts=False, ignorable=True)] = msgspec.UNSET
     # of the node's ACME account
@@ -296,7 +296,7 @@ class UnitSpec(msgspec.Struct, frozen=True):
 
     @property
     def capabilities(self) -> frozenset[str]:
-        """The capabilities that its node must have. The probes are in `system/nodes/apps/capabilities.py`."""
+        """The capabilities that its node must have. The probes are in `system/cluster/apps/capabilities.py`."""
         limits = self.resources or ResourceLimits()
         settings = {
             "images": self.container,
@@ -465,7 +465,7 @@ class AlertRoute(msgspec.Struct, frozen=True):
 
 
 class AlertSettings(msgspec.Struct, frozen=True):
-    """When a problem raises an alert, and how often reminders are sent (`core/alerts.py`)."""
+    """When a problem raises an alert, and how often reminders are sent (`core/alarms/alerts.py`)."""
 
     after_s: float = 30.0
     remind_s: float = 7200.0  # 0: never

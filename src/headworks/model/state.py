@@ -15,15 +15,15 @@ from typing import Any, Literal
 
 import msgspec
 
-from headworks.model.alert_controls import AlertControls
-from headworks.model.alerts import Alert
+from headworks.model.alarms.alerts import Alert
+from headworks.model.alarms.controls import AlertControls
+from headworks.model.cluster.remote_dependencies import Reached, RemoteUnits
 from headworks.model.copy_on_write import TimerQueue, copy_of
-from headworks.model.pools import PoolUse
-from headworks.model.proxy import RunRoute
-from headworks.model.releases import Deployment, Release
-from headworks.model.remote_dependencies import Reached, RemoteUnits
+from headworks.model.releases.releases import Deployment, Release
+from headworks.model.scheduling.pools import PoolUse
+from headworks.model.scheduling.trigger_input import RunInput, TriggerInput, WatchedInput
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.trigger_input import RunInput, TriggerInput, WatchedInput
+from headworks.model.supervision.proxy import RunRoute
 
 
 class Status(StrEnum):

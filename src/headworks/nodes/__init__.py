@@ -10,5 +10,5 @@ an identity is a standalone platform.
     nginx.py         the proxy on port 443; `published.py` configures published ports
     topic_link.py    forwards the Kafka protocol between nodes
 
-The server side is in `system/nodes/`.
+The server side is in `system/cluster/`.
 """

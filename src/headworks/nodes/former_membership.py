@@ -2,7 +2,7 @@
 
 `hw node invite` and `hw node join` use the settings as defaults, so a node behind nginx stays on port 443.
 
-Read next: `system/nodes/apps/orphaned_apps.py`.
+Read next: `system/cluster/apps/orphaned_apps.py`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 from headworks.errors import Corrupt
 from headworks.foundation import files
 from headworks.home import Layout
-from headworks.model.assignments import AppAssignment
+from headworks.model.cluster.assignments import AppAssignment
 
 
 class FormerMembership(msgspec.Struct, frozen=True):

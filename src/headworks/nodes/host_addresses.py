@@ -2,7 +2,7 @@
 
 Attempts are staggered as in Happy Eyeballs (RFC 8305). The address that last succeeded is tried first.
 
-Used by `calls.py`, `own_address.py`, `system/nodes/peers.py` and `system/nodes/ports/published_ports.py`.
+Used by `calls.py`, `own_address.py`, `system/cluster/peers.py` and `system/cluster/ports/published_ports.py`.
 """
 
 from __future__ import annotations

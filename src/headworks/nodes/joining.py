@@ -1,7 +1,7 @@
 """The client side of joining: the requests that a machine makes before it has a certificate.
 
 `hw node join` first validates the request, so that an error changes nothing. The new node's system process then
-requests the certificate (`system/nodes/membership.py`). The server side is `system/api/cluster/nodes.py`.
+requests the certificate (`system/cluster/membership.py`). The server side is `system/api/cluster/nodes.py`.
 """
 
 from __future__ import annotations

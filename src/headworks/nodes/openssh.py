@@ -2,7 +2,7 @@
 
 Neither end reads the machine's SSH configuration or keys. `sshd` runs in inetd mode and never as root.
 
-Used by `system/nodes/edge/tunnels.py`.
+Used by `system/cluster/edge/tunnels.py`.
 """
 
 from __future__ import annotations

@@ -13,13 +13,13 @@ unreachable node and tries the next one. A *tunnel* forwards the encrypted bytes
 A connection ends when one side stops sending. `proxy_half_close` would carry that state, but nginx would then keep
 the connections of clients that are gone for as long as a service hangs, up to an hour, and they would fill the limits.
 
-A leader port forwards to a symbolic link, which `system/nodes/ports/leader_routes.py` points at the socket of one
+A leader port forwards to a symbolic link, which `system/cluster/ports/leader_routes.py` points at the socket of one
 member. That socket forwards to the member's own port.
 
 A service with `proxy:` is announced as `UNIT:proxy`. Its port is only a label for the socket of its router.
 
 The platform runs this nginx and reloads it when services move between nodes, not when they restart. Used by
-`system/nodes/ports/published_ports.py`.
+`system/cluster/ports/published_ports.py`.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from headworks.home import Layout
-from headworks.model.provisions import LeaderRoute
-from headworks.model.proxy import ServiceProxy
-from headworks.model.routes import Route, proxy_routes
+from headworks.model.recipes.provisions import LeaderRoute
 from headworks.model.specs import Publish
+from headworks.model.supervision.proxy import ServiceProxy
+from headworks.model.supervision.routes import Route, proxy_routes
 from headworks.nodes.identity import Identity, host_and_port, server_name
 from headworks.nodes.nginx import (
     BROWSERS,

@@ -4,7 +4,7 @@ It uses the node's address and mutual TLS, like any request (`calls.py`). The li
 requests by its ALPN protocol. The caller then sends a line that describes its client, and receives an empty line or the
 reason for a refusal. The Kafka protocol follows.
 
-Used by `topic_link.py` for clients, and by `system/nodes/topics/cluster_topics.py` as a probe.
+Used by `topic_link.py` for clients, and by `system/cluster/topics/cluster_topics.py` as a probe.
 """
 
 from __future__ import annotations

@@ -3,12 +3,12 @@
     client ── link ══ TLS, through port 443 where nginx has it ══ link ── broker
 
 On a node that uses remote topics, the link listens on the local broker's address. On the storing node, the system
-process hands it incoming connections (`system/nodes/listener.py`), and it passes the broker a plaintext socket for
+process hands it incoming connections (`system/cluster/listener.py`), and it passes the broker a plaintext socket for
 each. Records therefore bypass the system process, and connections survive its restart.
 
 The link stores no records: a producer gets its acknowledgement from the broker, or loses its connection and retries.
 
-Started by `system/nodes/topics/cluster_topics.py`. The handshake is in `topic_calls.py`.
+Started by `system/cluster/topics/cluster_topics.py`. The handshake is in `topic_calls.py`.
 """
 
 from __future__ import annotations

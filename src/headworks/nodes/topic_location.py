@@ -1,8 +1,8 @@
 """Which node stores the cluster's embedded topics, and which topics this node uses.
 
 The location is saved in `runtime/node/topics.json`, so it survives a restart while the node is disconnected. A home
-without that file stores its own topics. `system/nodes/topics/cluster_topics.py` writes it, and `topic_link.py` forwards
-the records.
+without that file stores its own topics. `system/cluster/topics/cluster_topics.py` writes it, and `topic_link.py`
+forwards the records.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ import msgspec
 
 from headworks.foundation import files
 from headworks.home import Layout
-from headworks.model.placement import may_move
-from headworks.model.provisions import Client
+from headworks.model.cluster.placement import may_move
+from headworks.model.recipes.provisions import Client
+from headworks.model.scheduling.trigger_input import EVENTS_TOPIC
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import SHARED, is_topic, without_topic_options
-from headworks.model.trigger_input import EVENTS_TOPIC
-from headworks.model.triggers import Data
+from headworks.model.stage.specs import SHARED, is_topic, without_topic_options
 from headworks.streams.kafka.connection import ClusterConnection
 
 Role = Literal["stores", "uses", "own"]  # hosts the shared topics; uses them remotely; has local topics

@@ -1,7 +1,9 @@
-"""Renders HTTP routes (`model/routes.py`) as nginx virtual hosts. Pure; needs only the HTTP modules of nginx.
+"""Renders HTTP routes (`model/supervision/routes.py`) as nginx virtual hosts.
 
 Two nginx instances accept clients and use this renderer: the edge (`system/proxy/`) on its own ports, and the nginx
 of the published ports (`published.py`) behind port 443 of a cluster node.
+
+Pure; needs only the HTTP modules of nginx.
 """
 
 from __future__ import annotations
@@ -10,7 +12,7 @@ import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby, product
 
-from headworks.model.routes import Route
+from headworks.model.supervision.routes import Route
 from headworks.nodes.nginx import HTTP2_DIRECTIVE_SINCE
 
 BEGIN_S = 10  # for the TLS handshake and the request headers

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from headworks.foundation.control_characters import last_state, one_line, plain, strip_controls
-from headworks.model.trigger_input import EVENTS_TOPIC
+from headworks.model.scheduling.trigger_input import EVENTS_TOPIC
 from headworks.names import instance_of, short, short_names
 
 ITEMS_MAX = 20  # per message; the rest are counted

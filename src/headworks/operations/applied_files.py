@@ -150,7 +150,7 @@ def files_read(home: Path, units: Iterable[UnitSpec]) -> dict[str, list[str]]:
 
 def watched_directories(units: Iterable[UnitSpec]) -> dict[str, list[str]]:
     """Map each directory that units watch for files to the full names of those units."""
-    from headworks.model.triggers import File
+    from headworks.model.scheduling.triggers import File
 
     watchers: dict[str, list[str]] = {}
     for unit in units:
@@ -163,7 +163,7 @@ def watched_directories(units: Iterable[UnitSpec]) -> dict[str, list[str]]:
 
 def patterns_of(units: Iterable[UnitSpec]) -> dict[str, list[tuple[str, str]]]:
     """The directories and patterns of file triggers, by the full name of their unit."""
-    from headworks.model.triggers import File
+    from headworks.model.scheduling.triggers import File
 
     by_unit = {
         unit.full_name: [(trigger.folder, trigger.pattern) for trigger in unit.triggers if isinstance(trigger, File)]

@@ -7,7 +7,7 @@ import msgspec
 from headworks.client import Client
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.errors import NotFound
-from headworks.model.reports import ReportSpec
+from headworks.model.history.reports import ReportSpec
 from headworks.model.specs import PlatformSpec
 
 

@@ -12,9 +12,9 @@ from headworks.host.containers.images import ImageStore, StoredImage
 from headworks.host.containers.pins import images_of
 from headworks.host.containers.podman import require_tools
 from headworks.host.containers.support import require_machine
-from headworks.model.containers import VOLUMES_SUFFIX
-from headworks.model.placement import may_move
+from headworks.model.cluster.placement import may_move
 from headworks.model.specs import UnitSpec
+from headworks.model.supervision.containers import VOLUMES_SUFFIX
 
 
 def pull_images(home: str, units: Iterable[UnitSpec], progress: Callable[[str], None]) -> None:

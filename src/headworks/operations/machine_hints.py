@@ -57,7 +57,7 @@ def other_cases(patterns: Iterable[tuple[str, str]]) -> Iterator[str]:
 
 def _case_mismatch(trigger: tuple[str, str]) -> str:
     from headworks.host.glob_listing import Listing
-    from headworks.model.triggers import any_case
+    from headworks.model.scheduling.triggers import any_case
 
     directory, pattern = trigger
     matches = {path for path, _ in Listing(directory, pattern)}
@@ -79,7 +79,7 @@ def hints(loaded: Loaded) -> Iterator[str]:
 
 def other_zones(units: Iterable[UnitSpec]) -> tuple[str, list[str]]:
     """The local time zone, and the zones of schedules whose UTC offsets differ from it."""
-    from headworks.model.triggers import Cron, Hours
+    from headworks.model.scheduling.triggers import Cron, Hours
     from headworks.operations.local_zone import local_zone
 
     zones = dict[str, None]()

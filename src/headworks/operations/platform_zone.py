@@ -1,6 +1,6 @@
 """The time zone in which commands select and print records: the platform's in version 2, and otherwise the machine's.
 
-Read next: `operations/query/time_zone.py`, which applies it to SQL.
+Read next: `historian/queries/time_zone.py`, which applies it to SQL.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class PlatformZone(NamedTuple):
     @property
     def rules(self) -> tzinfo:
         """Raises Refused if this machine lacks the zone."""
-        from headworks.model.device_values import parse_zone
+        from headworks.model.signals.device_values import parse_zone
 
         try:
             return parse_zone(self.name)

@@ -15,7 +15,7 @@ from headworks.client.boot import pid_of
 from headworks.client.changes import DirectChange
 from headworks.errors import Denied, Unavailable
 from headworks.home import Layout
-from headworks.model.merged_response import Unreachable
+from headworks.model.cluster.merged_response import Unreachable
 from headworks.native.accounts import effective_uid, owner_uid
 from headworks.native.files import open_descriptor
 from headworks.native.locks import lock_file

@@ -17,7 +17,7 @@ from headworks.errors import Denied, NotFound, Refused
 from headworks.host.accounts import acting_as, user_of
 from headworks.host.volumes.allocations import Allocation, Allocator, allocate
 from headworks.host.volumes.local import APPLY, LocalVolume
-from headworks.model.volumes import VolumeSpec
+from headworks.model.supervision.volumes import VolumeSpec
 from headworks.names import short
 from headworks.native.accounts import Account, account_of, effective_gid, effective_uid
 

@@ -2,8 +2,8 @@
 
     schema: {file: orders.json, convert: {"1.0": "select *, 'EUR' as currency from records"}}
 
-`model/schema_versions.py` selects the converters. Each record yields exactly one, which must match the schema. Key,
-timestamp, offset and headers are preserved, except that `hw-version` and `hw-schema` refer to the new version.
+`model/records/schema_versions.py` selects the converters. Each record yields exactly one, which must match the schema.
+Key, timestamp, offset and headers are preserved, except that `hw-version` and `hw-schema` refer to the new version.
 Tombstones and records without `hw-version` are not converted. The schema id that Kafka's serializers prefix to a value
 is also preserved: their clients expect one, and it identifies the writer's schema.
 
@@ -17,11 +17,11 @@ from __future__ import annotations
 import logging
 
 from headworks.errors import Refused
-from headworks.model.record_schema import record_schema
-from headworks.model.schema_types import schema_types
-from headworks.model.schema_versions import converters_for
+from headworks.model.records.record_schema import record_schema
+from headworks.model.records.schema_types import schema_types
+from headworks.model.records.schema_versions import converters_for
+from headworks.model.records.wire_format import schema_id, without_schema_id
 from headworks.model.specs import TopicSchema, TopicSpec
-from headworks.model.wire_format import schema_id, without_schema_id
 from headworks.records.sql.record_query import RecordQuery
 from headworks.records.typed_records import without_types
 from headworks.streams.client import dead_letters

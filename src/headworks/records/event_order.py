@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 
-from headworks.model.device_values import UNSET_BEFORE_MS
+from headworks.model.signals.device_values import UNSET_BEFORE_MS
 from headworks.streams.log.record_batch import Record
 
 ORDER_HEADER = "hw-order-time"  # in milliseconds since the epoch

@@ -16,8 +16,8 @@ import msgspec
 from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
 from headworks.model.escaping import encode_json
-from headworks.model.predicate import parse
-from headworks.model.wire_format import HEAD, without_schema_id
+from headworks.model.records.wire_format import HEAD, without_schema_id
+from headworks.model.scheduling.predicate import parse
 from headworks.records.typed_records import decode_exact, encode_exact
 from headworks.streams.log.record_batch import Record
 

@@ -5,7 +5,7 @@
 Each record carries its own types, so they survive topics, links between clusters, dead letters and changes of the
 source table without a shared catalog. Fields that the header omits have inferred types.
 
-Read next: `model/field_types.py`.
+Read next: `model/records/field_types.py`.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from typing import Any
 
 import msgspec
 
-from headworks.model.field_types import FieldTypes, parse_type
-from headworks.model.wire_format import without_schema_id
+from headworks.model.records.field_types import FieldTypes, parse_type
+from headworks.model.records.wire_format import without_schema_id
 from headworks.streams.log.record_batch import Headers, Record
 
 TYPES_HEADER = "hw-types"

@@ -11,7 +11,7 @@ from uuid import UUID
 
 from headworks.config.building.schema_evolution import unreadable_records
 from headworks.foundation import installer
-from headworks.model.record_schema import schema_fault
+from headworks.model.records.record_schema import schema_fault
 from headworks.schema_registry.json_references import Bundle, UnknownReference
 
 AVRO, JSON = "AVRO", "JSON"

@@ -25,7 +25,7 @@ from typing import Literal, NamedTuple
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
-from headworks.model.history_kinds import HISTORY_KINDS
+from headworks.model.event_kinds import HISTORY_KINDS
 from headworks.schedules.calendar import time_of_day
 from headworks.schedules.zones import DAY_S
 

@@ -9,13 +9,13 @@
     worker.py       runs many stages in one process; `placeholder.py` is the process of each of them
     transforms/     decoding, and SQL and program transforms; `plugin.py` calls plugins
     windowing/      event-time windows
-    rules/          alert rules
+    alarms/         alert rules
     positions/      which of the positions in a target belong to a stage
     kafka/          topics, and live insertion, removal and reordering of stages
     databases/      what the connectors of all databases share
     capture/        captured changes in transforms
     polling/        the poller of all polled protocols
-    devices/        what the sources of all device protocols share
+    signals/        what the sources of all device protocols share
 
 Each target has its own delivery and position, so a slow target does not delay the others. Records and position are
 committed in one transaction of the target, so a killed stage neither loses nor duplicates records.

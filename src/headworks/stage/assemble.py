@@ -17,9 +17,9 @@ from headworks.connector_api.declaration import Connector
 from headworks.connector_api.registry import SOURCES, TARGETS, parse_address, write_interval_s
 from headworks.errors import Refused
 from headworks.foundation.installer import install_command
-from headworks.model.device_values import stage_zone
-from headworks.model.field_types import FieldTypes
-from headworks.model.stages import Address, StageSpec, group_of
+from headworks.model.records.field_types import FieldTypes
+from headworks.model.signals.device_values import stage_zone
+from headworks.model.stage.specs import Address, StageSpec, group_of
 from headworks.names import split_app
 from headworks.records.sql.statements import state_references
 from headworks.records.typed_records import NO_TYPES
@@ -87,8 +87,8 @@ def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
 
         return WindowDelivery(title, ends, route)
     if spec.rule is not None:
-        from headworks.stage.rules.alert_rule import AlertRule
-        from headworks.stage.rules.rule_delivery import RuleDelivery
+        from headworks.stage.alarms.alert_rule import AlertRule
+        from headworks.stage.alarms.rule_delivery import RuleDelivery
 
         rule = AlertRule(spec.rule, route.source.name, edition=spec.edition, late_s=spec.late_s)
         return RuleDelivery(title, ends, rule, route)
@@ -161,7 +161,7 @@ def transform_of(
         else:
             transform = Sql(stage.sql, types, lookups, edition=stage.edition)
     elif stage.rule is not None:
-        from headworks.stage.rules.alert_rule import AlertRule
+        from headworks.stage.alarms.alert_rule import AlertRule
 
         transform = AlertRule(stage.rule, stage.source, edition=stage.edition, late_s=stage.late_s)
     if stage.fields and not SOURCES[parse_address(stage.source).kind].check_fields:
@@ -182,11 +182,11 @@ def wiring_of(spec: StageSpec) -> Wiring:
 def source_of(route: Route) -> Source:
     """Create the source of a route."""
     if route.spec.rule is not None:
-        from headworks.stage.rules.rule_source import RuleSource
+        from headworks.stage.alarms.rule_source import RuleSource
 
         return RuleSource(route)
     if route.spec.is_idle:
-        from headworks.stage.devices.idle_source import IdleSource
+        from headworks.stage.signals.idle_source import IdleSource
 
         return IdleSource(route)
     return cast(Source, _construct(SOURCES[route.source.kind], route.source, route))

@@ -21,9 +21,9 @@ from functools import partial
 
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.foundation.durations import backoff_s
-from headworks.model.alert_rules import Alarms
-from headworks.model.positions import Position
-from headworks.model.record_counts import RecordCounts
+from headworks.model.alarms.rules import Alarms
+from headworks.model.stage.positions import Position
+from headworks.model.stage.record_counts import RecordCounts
 from headworks.stage import incidents
 from headworks.stage.capture.change_relay import ChangeRelay
 from headworks.stage.interface import (

@@ -13,7 +13,7 @@ import msgspec
 from headworks import plugins
 from headworks.connector_api.polling.devices import resolve_stage
 from headworks.errors import Error
-from headworks.model.stages import Address, StageSpec
+from headworks.model.stage.specs import Address, StageSpec
 from headworks.stage.plugin_loading import load_driver
 
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from headworks.connector_api.claims import digest
 from headworks.errors import Refused, Unavailable
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.kafka import notes
 from headworks.stage.positions.topic_slots import committed_positions
 from headworks.stage.route import Route

@@ -1,7 +1,7 @@
 """Reports one-time incidents of this run, such as lost records, which the next run could not detect again.
 
 They are logged, and sent to the system process, which stores them until an operator acknowledges them
-(`system/unit_data/stage_incidents.py`). While that process is unavailable, they wait in memory. If the run ends
+(`system/stage/incidents.py`). While that process is unavailable, they wait in memory. If the run ends
 first, the next system process finds them in the log (`system/health/sources/logged_incidents.py`).
 """
 
@@ -15,7 +15,7 @@ from headworks.errors import Error
 from headworks.host.stage_workers import RESTARTS_VARIABLE
 from headworks.model.escaping import encode_json
 from headworks.model.report_limits import DETAIL_MAX
-from headworks.model.stages import UNSENT_INCIDENT
+from headworks.model.stage.specs import UNSENT_INCIDENT
 from headworks.stage.run_context import current_run
 from headworks.unit.calls import Endpoint, call, variable
 

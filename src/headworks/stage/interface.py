@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from headworks.errors import Refused
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.streams.log.record_batch import Record
 
 

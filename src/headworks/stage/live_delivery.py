@@ -1,6 +1,6 @@
 """The delivery of a source that cannot be replayed. It reports the latest stored record of each key to the platform.
 
-Read next: `devices/feed.py`.
+Read next: `signals/feed.py`.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from typing import cast
 from msgspec.structs import replace
 
 from headworks.connector_api.declaration import COMMIT_INTERVAL_S
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.delivery import Delivery
-from headworks.stage.devices.feed import DeviceFeed
 from headworks.stage.interface import Ends
 from headworks.stage.live_source import LiveSource
 from headworks.stage.route import Route
+from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.transforms.transform import Transform, Unchanged
 from headworks.streams.log.record_batch import Record
 

@@ -19,8 +19,8 @@ from math import inf
 from headworks.connector_api.registry import commit_interval_s
 from headworks.errors import Error, Refused
 from headworks.foundation.durations import span
-from headworks.model.device_readings import SourceStatus
-from headworks.model.positions import Position
+from headworks.model.signals.device_readings import SourceStatus
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import Backlog, Batch
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.missed_input import MissedInput

@@ -1,4 +1,4 @@
-"""The facts about this stage that the home keeps (`system/stage_memory.py`), because a target may lose them.
+"""The facts about this stage that the home keeps (`system/stage/memory.py`), because a target may lose them.
 
 A running stage does not depend on the system process, so new facts wait in memory while it is unavailable.
 """

@@ -25,7 +25,7 @@ from headworks.connector_api.polling.addresses import DRIVER_NAME, SERVER_COLUMN
 from headworks.connector_api.polling.connector import POLLER_OPTIONS
 from headworks.connector_api.polling.driver import Driver, DriverOption
 from headworks.errors import Error, NotFound, Refused, Unavailable
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.native import signals
 
 REASON_CHARS_MAX = 500

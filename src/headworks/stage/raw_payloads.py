@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import cast
 
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import Ends
 from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.live_delivery import LiveSourceDelivery

@@ -16,9 +16,9 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Error, Refused
-from headworks.model.positions import Position
-from headworks.model.stage_home import StageHome
-from headworks.model.stages import StageSpec
+from headworks.model.stage.home import StageHome
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.assemble import routes_of, source_of, target_of
 from headworks.stage.interface import Rewirable, Source, move_position
 from headworks.stage.positions.claimed_target import ClaimedTarget

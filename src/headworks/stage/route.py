@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from typing import NamedTuple
 
-from headworks.model.stages import Address, StageSpec
+from headworks.model.stage.specs import Address, StageSpec
 from headworks.stage.kafka.chain import Chain
 from headworks.streams.client.interface import KafkaClient
 

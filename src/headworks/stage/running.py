@@ -19,7 +19,14 @@ import msgspec
 from headworks.connector_api.registry import parse_address
 from headworks.errors import Error, Refused
 from headworks.model.report_limits import DETAIL_MAX
-from headworks.model.stages import ARCHIVE_BEHIND_STATUS, STAGE_VARIABLE, StageSpec, TargetState, group_of, stage_in
+from headworks.model.stage.specs import (
+    ARCHIVE_BEHIND_STATUS,
+    STAGE_VARIABLE,
+    StageSpec,
+    TargetState,
+    group_of,
+    stage_in,
+)
 from headworks.native import signals
 from headworks.native.clocks import reload_time_zone
 from headworks.native.polling import is_readable, ready

@@ -4,7 +4,7 @@ The store deletes a lease's keys after a TTL without a keepalive. The holder can
 arrived, only when it was *sent*, so `until` counts from then, less a margin, on a clock that includes suspend. A holder
 that stops work by `until` therefore never overlaps with its successor.
 
-A successful keepalive revalidates the lease even after `until`, which `system/nodes/leases/unit_leases.py` relies on.
+A successful keepalive revalidates the lease even after `until`, which `system/cluster/leases/unit_leases.py` relies on.
 Leaders use `lease.py`, where the loss is permanent.
 """
 

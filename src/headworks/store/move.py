@@ -9,7 +9,7 @@ cannot unseal it, the first node to connect does. Neither location accepts write
 Leased entries are copied too. Their holders find that the old lease has ended and request a new one. The copies live as
 long as a holder may rely on the old lease, so no other node can take what it protects, such as a singleton unit.
 
-Used by `system/nodes/store/cluster_store.py`. `move_state.py` describes the entries.
+Used by `system/cluster/store/cluster_store.py`. `move_state.py` describes the entries.
 """
 
 from __future__ import annotations

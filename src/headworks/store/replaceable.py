@@ -8,7 +8,7 @@
 
 Leases belong to the engine that granted them, so after a move their holders find that they have ended.
 
-Used by `system/nodes/store/cluster_store.py`.
+Used by `system/cluster/store/cluster_store.py`.
 """
 
 from __future__ import annotations

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 
 import msgspec
 
-from headworks.model.edge_access import GROUP_SEPARATORS
-from headworks.model.stages import READS_NO_MORE, is_of_other_topic, stage_of_group
-from headworks.model.trigger_input import TRIGGER_GROUP
+from headworks.model.cluster.edge_access import GROUP_SEPARATORS
+from headworks.model.scheduling.trigger_input import TRIGGER_GROUP
+from headworks.model.stage.specs import READS_NO_MORE, is_of_other_topic, stage_of_group
 
 REDRIVE_GROUP = "hw.redrive"  # tracks which dead letters were redriven
 NODE_GROUP = "hw.readers."  # plus a node name; stores, per topic, a JSON list of the node's groups that read it

@@ -38,9 +38,9 @@ from headworks.system.assemble import assemble, start
 from headworks.system.context import SystemContext
 from headworks.system.loop.loop import run
 from headworks.system.loop.tasks import start_task
+from headworks.system.scheduling.time_zone_updates import watch_rules
 from headworks.system.startup.next_config import wait_for_next_config
 from headworks.system.startup.predecessor import replace_predecessor
-from headworks.system.triggers.time_zone_updates import watch_rules
 
 OPEN_FILES_MAX = 65_536
 FINAL_COMMIT_S = 3.0  # time to record the last exits during a shutdown

@@ -26,20 +26,19 @@ from headworks.host.failpoints import failpoint
 from headworks.host.permissions import close_to_others
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
-from headworks.system import stage_history
 from headworks.system.boot.connection import BootConnection
 from headworks.system.clock_monitor import ClockMonitor
+from headworks.system.cluster.fleet.own_status import OwnStatus
+from headworks.system.cluster.membership import Nodes
+from headworks.system.cluster.topics.topics_start import NodeTopics
 from headworks.system.context import SystemContext
 from headworks.system.journals.boot_journal import BootJournal
-from headworks.system.journals.history import History
+from headworks.system.journals.event_history import History
 from headworks.system.journals.runtime_plans import RuntimePlans
 from headworks.system.journals.store_journal import StoreJournal
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.state_store import StateStore
 from headworks.system.loop.tasks import start_task
-from headworks.system.nodes.fleet.own_status import OwnStatus
-from headworks.system.nodes.membership import Nodes
-from headworks.system.nodes.topics.topics_start import NodeTopics
 from headworks.system.outbound_copy import OutboundCopy
 from headworks.system.processes.app_tree import AppTree
 from headworks.system.processes.broker import Broker
@@ -57,15 +56,16 @@ from headworks.system.runs.smoke_tests import SmokeTests
 from headworks.system.runs.source_checks import SourceChecks
 from headworks.system.runs.spawn_request import Installation, installation_of
 from headworks.system.runs.usage_meter import Meter
+from headworks.system.scheduling.changed_files import FileWatcher
+from headworks.system.scheduling.input_watcher import InputWatcher
+from headworks.system.scheduling.store_changes import StoreWatcher
 from headworks.system.service_monitor import watch_service_code
+from headworks.system.stage import history as stage_history
 from headworks.system.startup import store_repair
 from headworks.system.startup.next_config import apply_next_config
 from headworks.system.startup.steady_clock import clock_of
 from headworks.system.startup.version_trial import OwnVersion
 from headworks.system.transport.sockets import ApiSockets
-from headworks.system.triggers.changed_files import FileWatcher
-from headworks.system.triggers.input_watcher import InputWatcher
-from headworks.system.triggers.store_changes import StoreWatcher
 from headworks.system.unit_data.unit_data import UnitData
 
 

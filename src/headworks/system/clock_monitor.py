@@ -1,6 +1,6 @@
 """Watches this machine's wall clock: records the timeline, wakes the schedules after a step, and reports conditions.
 
-The clocks of other nodes are compared in `system/nodes/fleet/check_ins.py`.
+The clocks of other nodes are compared in `system/cluster/fleet/check_ins.py`.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from headworks.core.scheduling.fire_triggers import schedules_of
 from headworks.foundation.durations import span
 from headworks.foundation.timeline import RECORD_EVERY_S, Moment, timeline_of
 from headworks.host.clock import Clock, ClockWatch
-from headworks.model.conditions import Condition, Kind
 from headworks.model.events import ClockSet
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.state import State
 from headworks.names import short
 from headworks.system.loop.controller import Controller

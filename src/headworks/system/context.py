@@ -7,11 +7,11 @@ from msgspec import Struct
 from headworks.host.clock import Clock
 from headworks.store import Store
 from headworks.system.boot.connection import BootConnection
-from headworks.system.journals.history import History
+from headworks.system.cluster.membership import Nodes
+from headworks.system.cluster.topics.topics_start import NodeTopics
+from headworks.system.journals.event_history import History
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.state_store import StateStore
-from headworks.system.nodes.membership import Nodes
-from headworks.system.nodes.topics.topics_start import NodeTopics
 from headworks.system.processes.broker import Broker
 from headworks.system.processes.console import Console
 from headworks.system.processes.declared_topics import DeclaredTopics

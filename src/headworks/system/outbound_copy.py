@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from headworks.config.outbound import store_outbound
-from headworks.model.conditions import Condition
+from headworks.model.health.conditions import Condition
 from headworks.model.specs import OutboundSettings
 from headworks.model.state import State
 from headworks.system.loop.controller import Controller

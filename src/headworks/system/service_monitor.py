@@ -9,7 +9,7 @@ import asyncio
 from pathlib import Path
 
 from headworks.host.service_code import find_exposed_code, service_name
-from headworks.model.conditions import Condition
+from headworks.model.health.conditions import Condition
 from headworks.native import IS_WINDOWS
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat

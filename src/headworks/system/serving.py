@@ -16,16 +16,18 @@ from msgspec.structs import asdict
 from headworks.config.known_secrets import KnownSecrets
 from headworks.system.access.propagation import GrantPropagation
 from headworks.system.access.registry import GrantRegistry
+from headworks.system.alarms.alerts import AlertWatch
+from headworks.system.alarms.heartbeat import Heartbeat
+from headworks.system.alarms.notifier import Notifier
 from headworks.system.api.application import application, for_nodes
 from headworks.system.api.context import ApiContext
-from headworks.system.api.history.changes import follow_changes
+from headworks.system.api.events.changes import follow_changes
 from headworks.system.changes.recorder import ChangeRecorder
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.cleanup.housekeeping import run_housekeeping
 from headworks.system.cleanup.reserve_keeper import ReserveKeeper
 from headworks.system.cleanup.volume_expiry import VolumeExpiry
 from headworks.system.context import SystemContext
-from headworks.system.health.alerts import AlertWatch
 from headworks.system.health.limit_monitor import LimitMonitor
 from headworks.system.health.monitor import HealthMonitor, Watched
 from headworks.system.health.platform import StoreHealth
@@ -33,8 +35,6 @@ from headworks.system.health.process_watch import ProcessWatch
 from headworks.system.health.survey import ConditionSurvey
 from headworks.system.journals.damage_scan import DamageScan
 from headworks.system.loop.tasks import start_task
-from headworks.system.notifications.heartbeat import Heartbeat
-from headworks.system.notifications.notifier import Notifier
 from headworks.system.processes.reader_watch import ReaderWatch
 from headworks.system.proxy.renewal import CertificateRenewal
 from headworks.system.replicas.catalog import ReplicaCatalog

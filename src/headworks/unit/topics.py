@@ -45,8 +45,8 @@ import msgspec
 from headworks.errors import Error, Refused, Unavailable
 from headworks.foundation.durations import backoff_s
 from headworks.foundation.lazy import lazy_property
+from headworks.model.records.wire_format import without_schema_id
 from headworks.model.specs import TopicSpec
-from headworks.model.wire_format import without_schema_id
 from headworks.native.forks import after_fork
 from headworks.records.conversion import ReadRecords
 from headworks.streams.client import dead_letters

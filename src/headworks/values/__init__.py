@@ -16,7 +16,7 @@ Every engine guarantees the following (tests/contracts/values):
 * Memory is bounded by limits on names, string sizes and each watcher's queue.
 * No history is kept, and durability depends on the engine. Data that must not be lost belongs in a topic.
 
-See `types.py` for the data types, and `embedded.py` and `redis.py` for the engines. `headworks/devices/` has the
+See `types.py` for the data types, and `embedded.py` and `redis.py` for the engines. `headworks/signals/` has the
 readings of live sources by topic and key.
 """
 

@@ -17,7 +17,7 @@ from typing import Literal
 
 import msgspec
 
-from headworks.model.devices import DeviceState
+from headworks.model.signals.devices import DeviceState
 
 Scalar = float | int | bool | str | None
 Quality = Literal["good", "uncertain", "bad"]

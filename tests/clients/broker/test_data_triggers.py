@@ -10,16 +10,16 @@ import pytest
 
 from headworks.core.scheduling.data_triggers import updated_input
 from headworks.errors import Unavailable
+from headworks.model.scheduling.trigger_input import TriggerInput, WatchedInput
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import TopicSpec
 from headworks.model.state import Now
-from headworks.model.trigger_input import TriggerInput, WatchedInput
-from headworks.model.triggers import Data
 from headworks.streams.client import topics
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import START
 from headworks.streams.log.record_batch import Record
-from headworks.system.triggers.streams_engine import StreamsEngine
-from headworks.system.triggers.topic_records import TopicWatch, reread
+from headworks.system.scheduling.streams_engine import StreamsEngine
+from headworks.system.scheduling.topic_records import TopicWatch, reread
 from support.waiting import TIMEOUT_S, wait_for
 
 

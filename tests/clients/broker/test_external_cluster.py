@@ -12,19 +12,19 @@ import pytest
 
 from headworks.core.scheduling.data_triggers import updated_input
 from headworks.errors import Conflict, Denied, Refused, Unavailable
+from headworks.model.scheduling.trigger_input import WatchedInput
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import TopicSpec
 from headworks.model.state import Now
-from headworks.model.trigger_input import WatchedInput
-from headworks.model.triggers import Data
 from headworks.streams.client import topics
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, GroupReader, KafkaClient
 from headworks.streams.kafka import consumer
 from headworks.streams.kafka.connection import ClusterConnection
 from headworks.streams.log.record_batch import Record
-from headworks.system.triggers.cluster_topic import ClusterTopic
-from headworks.system.triggers.streams_engine import StreamsEngine
-from headworks.system.triggers.topic_records import TopicWatch
+from headworks.system.scheduling.cluster_topic import ClusterTopic
+from headworks.system.scheduling.streams_engine import StreamsEngine
+from headworks.system.scheduling.topic_records import TopicWatch
 from headworks.unit.topics import Topics
 from support.apache import FIRST_S, why_not
 from support.kafka_cluster import PASSWORD, USER, KafkaCluster, kafka_cluster

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import time
 
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topics import create
 from headworks.streams.kafka.connection import ClusterConnection

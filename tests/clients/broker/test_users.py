@@ -22,7 +22,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from headworks.errors import Error
 from headworks.model.specs import BrokerSpec, BrokerUserSpec
-from headworks.model.stages import StageSpec, quote_password
+from headworks.model.stage.specs import StageSpec, quote_password
 from headworks.streams.access import BrokerUser
 from headworks.streams.broker.login import LOGIN_FRAME_BYTES_MAX
 from headworks.streams.broker.problem_reports import listener_problems

@@ -16,7 +16,7 @@ from headworks.connector_api.lists.device_lists import pack
 from headworks.connectors.bacnet.runtime.driver import BacnetDriver
 from headworks.drivers.testing import DriverContract
 from headworks.errors import Unavailable
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from support.cli import site
 from support.node_bacnet import NodeBacnet
 from support.ports import free_port

@@ -17,7 +17,7 @@ import pytest
 
 from headworks.connectors.http.runtime.pages import BODY_BYTES_MAX
 from headworks.errors import Error, Unavailable
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.client.connect import connect
 from support.broker_server import running
 from support.kafka_cluster import make_certificates

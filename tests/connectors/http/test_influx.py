@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from headworks.errors import Unavailable
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.client.connect import connect
 from headworks.streams.client.group_offsets import readers
 from headworks.streams.log.record_batch import Record

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import Unavailable
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.assemble import deliveries_of
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import KafkaClient, Move

@@ -6,7 +6,7 @@ import uuid
 
 import pytest
 
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.client.connect import connect
 from headworks.streams.client.errors import check
 from headworks.streams.protocol import error_codes

@@ -11,7 +11,7 @@ import pytest
 from pymodbus.client import ModbusTcpClient
 
 from headworks.connectors.modbus.fields import FORMATS, ORDERS, parse_field, plan_requests
-from headworks.model.field_types import fits
+from headworks.model.records.field_types import fits
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from contextlib import closing, contextmanager, suppress
 import pytest
 
 from headworks.connector_api.lists.device_lists import pack
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from support.routes import source_at
 from support.waiting import wait_for
 

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from headworks.connector_api.lists.device_lists import Row, pack
-from headworks.model.positions import Position
-from headworks.model.stages import StageSpec
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from support.modbus import modbus_server
 from support.modbus_fleet import modbus_fleet
 from support.ports import free_port

@@ -16,9 +16,9 @@ import pytest
 
 from headworks.connectors.mqtt.runtime.connection import PAYLOAD_BYTES_MAX
 from headworks.errors import Unavailable
-from headworks.model.positions import Position
-from headworks.model.stage_home import StageHome
-from headworks.model.stages import StageSpec
+from headworks.model.stage.home import StageHome
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.stage import live_source
 from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect

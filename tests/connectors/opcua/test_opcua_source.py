@@ -18,10 +18,10 @@ from asyncua.crypto.permission_rules import User, UserRole
 from headworks.connector_api.lists.device_lists import pack
 from headworks.connectors.opcua.runtime.source import preview
 from headworks.errors import Unavailable
-from headworks.model.alert_rules import RuleSpec
-from headworks.model.positions import Position
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.stage.positions import Position
 from headworks.records.sql.rows import headers_column
-from headworks.stage.rules.alert_rule import AlertRule
+from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.transforms.transform import Sql
 from support.opcua import NAMESPACE, opcua_server
 from support.opcua_reader import RUNTIME, Read
@@ -149,7 +149,7 @@ def test_changes_wait_for_the_topic_and_losses_are_reported(
         node.write_value(count)
     reader.expect("count", value=100)
     assert [reading["value"] for reading in reader.readings["count"]] == list(range(101)) and not reader.incidents
-    monkeypatch.setattr("headworks.stage.devices.background_source.BUFFER_BYTES_MAX", 1)
+    monkeypatch.setattr("headworks.stage.signals.background_source.BUFFER_BYTES_MAX", 1)
     node.write_value(101)
     node.write_value(102)
     wait_for(lambda: (reader.source.suspend(), reader.incidents)[1], "the overflow")

@@ -26,7 +26,7 @@ from headworks.history.files import file_index
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.recorded_gaps import RecordedGaps
 from headworks.history.inferred_gaps import ArchiveGaps
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import move_position
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topic_lookup import id_of

@@ -14,7 +14,7 @@ from headworks.connector_api.lists.device_lists import pack
 from headworks.connector_api.polling.devices import resolve_stage
 from headworks.connector_api.polling.fields import PolledField, split_definition
 from headworks.drivers import Bad, Driver, DriverOption, Point, Suspect
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.polling.source import PolledSource
 from support.routes import route
 from support.waiting import wait_for

@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from headworks.connector_api.claims import Claim
 from headworks.connectors.postgresql.runtime import capture_source, pgoutput
 from headworks.errors import Conflict, Denied, Refused, Unavailable
-from headworks.model.positions import Position
-from headworks.model.stages import StageSpec
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.records.captured_changes import with_change
 from headworks.records.truncation import truncate_marker
 from headworks.stage.assemble import target_of

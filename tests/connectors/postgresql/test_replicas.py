@@ -16,7 +16,7 @@ import pytest
 
 from headworks.connectors.postgresql.runtime import capture_source
 from headworks.errors import Conflict
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.databases.table_positions import COLUMNS, POSITIONS
 from headworks.stage.delivery import Delivery
 from support.postgresql import NO_SYNC, Server, postgresql

@@ -18,9 +18,9 @@ from headworks.connector_api.registry import SOURCES, TARGETS, parse_address
 from headworks.connectors.postgresql.runtime.capture_records import RecordEncoder, as_last
 from headworks.connectors.postgresql.runtime.captured_tables import CapturedColumn, CapturedTable, CapturedTables
 from headworks.errors import Conflict, Refused, Unavailable
-from headworks.model.field_types import INT64, TEXT, FieldType
-from headworks.model.positions import Position
-from headworks.model.stages import StageSpec
+from headworks.model.records.field_types import INT64, TEXT, FieldType
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.records.captured_changes import TABLE_HEADER, CapturedChange, Operation, change_of, with_change
 from headworks.records.truncation import truncate_marker
 from headworks.records.typed_records import types_header

@@ -11,7 +11,7 @@ import pytest
 from headworks.connector_api.claims import Claim
 from headworks.connector_api.registry import TARGETS, parse_address
 from headworks.foundation.timeline import timeline_of
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.databases import table_retention
 from headworks.stage.databases.table_positions import POSITIONS, REPLICATED
 from headworks.stage.positions.table_slots import CLAIM

@@ -21,8 +21,8 @@ import pytest
 
 from headworks.connector_api.registry import SOURCES, TARGETS, parse_address
 from headworks.errors import Conflict, Unavailable
-from headworks.model.positions import Position
-from headworks.model.stages import StageSpec
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.assemble import deliveries_of
 from headworks.stage.interface import Batch, Source, Target
 from headworks.streams.client.connect import connect

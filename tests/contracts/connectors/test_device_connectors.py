@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from headworks.errors import Unavailable
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect
 from support.broker_server import running

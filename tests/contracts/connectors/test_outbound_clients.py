@@ -31,7 +31,7 @@ from headworks.operations.services.packages import install_pinned, newest_versio
 from headworks.stage import tls
 from headworks.stage.transforms.avro import AvroDecoder
 from headworks.streams.log.record_batch import Record
-from headworks.system.notifications import sender
+from headworks.system.alarms import sender
 from support.certificates import self_signed
 from support.conda import channel
 from support.http_proxy import PASSWORD, USER, HttpProxy, behind_proxy, http_proxy

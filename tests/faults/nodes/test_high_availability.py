@@ -19,8 +19,8 @@ from headworks.errors import Denied
 from headworks.nodes import topic_location
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
-from headworks.system.nodes.members import ALIVE_S
-from headworks.system.nodes.topics.hosted_topics import admin_connection
+from headworks.system.cluster.members import ALIVE_S
+from headworks.system.cluster.topics.hosted_topics import admin_connection
 from support import conda, exclusive
 from support.background import settle
 from support.cli import Site, site

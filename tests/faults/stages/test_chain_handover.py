@@ -11,7 +11,7 @@ import pytest
 
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import StageSpec, is_position
+from headworks.model.stage.specs import StageSpec, is_position
 from headworks.streams.client.connect import connect
 from headworks.streams.client.embedded_cluster import Cluster
 from headworks.streams.log.record_batch import Record

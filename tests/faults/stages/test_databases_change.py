@@ -12,7 +12,7 @@ import pytest
 
 from headworks.connectors.postgresql.runtime.database import PostgresqlDatabase
 from headworks.errors import Conflict
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.databases.tables import TableTarget
 from headworks.streams.log.record_batch import Record
 from support.listed_source import ListedSource, deliver

@@ -16,7 +16,7 @@ import pytest
 from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.model.specs import TopicSpec
-from headworks.model.stages import StageSpec, stage_of_group
+from headworks.model.stage.specs import StageSpec, stage_of_group
 from headworks.operations.topics.redrive import RedriveOptions, redrive_records
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.delivery import Delivery

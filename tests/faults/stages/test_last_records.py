@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import uuid
 
-from headworks.model.origin import NODE_HEADER
+from headworks.model.cluster.origin import NODE_HEADER
 from headworks.streams.client import last_records as search
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record

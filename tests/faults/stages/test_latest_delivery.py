@@ -7,9 +7,9 @@ import random
 import pytest
 
 from headworks.errors import Conflict, Refused
-from headworks.model.alert_rules import RuleSpec
-from headworks.model.stages import StageSpec
-from headworks.stage.rules import rule_delivery
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.stage.specs import StageSpec
+from headworks.stage.alarms import rule_delivery
 from headworks.stage.transforms import lookahead
 from headworks.streams.client.connect import connect
 from support.latest import BALANCE, asof_join, disordered_readings, reading

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from headworks.errors import Conflict, Unavailable
 from headworks.home import Layout
-from headworks.model.stage_home import StageHome
-from headworks.model.stages import StageSpec
+from headworks.model.stage.home import StageHome
+from headworks.model.stage.specs import StageSpec
 from headworks.stage import incidents
 from headworks.stage.delivery import Delivery
 from headworks.stage.replay import Replay, replay

@@ -14,16 +14,16 @@ import pytest
 
 from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.foundation.redact import Redactor
+from headworks.historian.charts.cache import ExtractCache
+from headworks.historian.charts.request import Selection
+from headworks.historian.charts.topic_scan import TopicScanner
+from headworks.historian.queries.scan import ALL_TIME, Scan
+from headworks.historian.queries.tables import TableCatalog
 from headworks.history.files.original_files import file_prefix
 from headworks.history.files.storage import DirectoryStorage
 from headworks.history.snapshot import ArchiveSnapshot
 from headworks.history.topic_chunks import offset_ranges
-from headworks.model.stages import StageSpec
-from headworks.operations.charts.cache import ExtractCache
-from headworks.operations.charts.request import Selection
-from headworks.operations.charts.topic_scan import TopicScanner
-from headworks.operations.query.scan import ALL_TIME, Scan
-from headworks.operations.query.tables import TableCatalog
+from headworks.model.stage.specs import StageSpec
 from headworks.operations.topics.records import newest_records
 from headworks.operations.topics.redrive import RedriveOptions, redrive_records
 from headworks.stage.dead_letters import DeadLetters

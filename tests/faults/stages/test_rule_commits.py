@@ -15,11 +15,11 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Unavailable
-from headworks.model.alert_rules import RuleSpec
-from headworks.model.record_counts import RecordCounts
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.stage.record_counts import RecordCounts
+from headworks.stage.alarms import rule_delivery, shared_commits, topic_feed
+from headworks.stage.alarms.decoded_batch import DecodedBatch
 from headworks.stage.kafka.topic_target import TopicTarget
-from headworks.stage.rules import rule_delivery, shared_commits, topic_feed
-from headworks.stage.rules.decoded_batch import DecodedBatch
 from headworks.streams.client.connect import connect
 from headworks.streams.client.dead_letters import REDRIVEN
 from headworks.streams.log.record_batch import Record
@@ -36,7 +36,7 @@ def line(broker, monkeypatch):
         monkeypatch.setattr(shared_commits, name, 0.0)
     monkeypatch.setattr(shared_commits, "SLEEP_S_MAX", 0.02)
     monkeypatch.setattr(topic_feed, "FETCH_S_MAX", 0.02)
-    monkeypatch.setattr("headworks.stage.rules.alert_rule.LISTED_S_MIN", 0.0)
+    monkeypatch.setattr("headworks.stage.alarms.alert_rule.LISTED_S_MIN", 0.0)
     with connect(broker.address) as client, stages_by_hand(broker.address, monkeypatch) as process:
         yield SingleStage(broker.address, client, process)
 

@@ -7,8 +7,8 @@ import uuid
 
 import msgspec
 
-from headworks.stage.devices.device_time import stamp
-from headworks.stage.rules.rule_delivery import offsets_of_arrival
+from headworks.stage.alarms.rule_delivery import offsets_of_arrival
+from headworks.stage.signals.device_time import stamp
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 

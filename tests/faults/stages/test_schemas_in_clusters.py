@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from headworks.model.positions import Position
 from headworks.model.specs import TopicSchema, TopicSpec
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import RefusedWrite
 from headworks.stage.kafka.topic_target import TopicTarget, Way
 from headworks.streams.client.connect import connect

@@ -22,8 +22,8 @@ import pytest
 from headworks.connectors.postgresql.runtime import database as postgresql_driver
 from headworks.connectors.sqlite.runtime import database as sqlite_driver
 from headworks.errors import Conflict, Unavailable
-from headworks.model.positions import Position
-from headworks.model.stages import StageSpec
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.arrivals import KEYS, Arrivals

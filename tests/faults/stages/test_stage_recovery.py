@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from headworks.errors import Conflict, Unavailable
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.delivery import Delivery
 from headworks.stage.kafka.chain import ALL
 from headworks.stage.windowing import window_delivery

@@ -13,7 +13,7 @@ import pytest
 from confluent_kafka.admin import AdminClient
 
 from headworks.errors import Conflict, Error, Unavailable
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage import delivery
 from headworks.stage.delivery import Delivery
 from headworks.stage.kafka.chain import ALL

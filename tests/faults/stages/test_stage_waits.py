@@ -10,8 +10,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from headworks.model.positions import Position
-from headworks.model.stages import StageSpec
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.assemble import deliveries_of
 from headworks.stage.delivery import SMALL_BYTES_MAX, SMALL_RECORDS_MAX, Delivery, Progress, is_small
 from headworks.stage.interface import Batch, Ends

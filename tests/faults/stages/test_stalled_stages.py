@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import Refused
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage import delivery
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.transforms import transform

@@ -12,8 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Unavailable
-from headworks.model.record_counts import RecordCounts
-from headworks.model.stages import StateSpec
+from headworks.model.stage.record_counts import RecordCounts
+from headworks.model.stage.specs import StateSpec
 from headworks.records.truncation import truncate_marker
 from headworks.stage.transforms import lookups
 from headworks.streams.client.connect import connect

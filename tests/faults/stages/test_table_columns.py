@@ -18,7 +18,7 @@ import psycopg
 import pytest
 
 from headworks.errors import Conflict, Error
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.records.typed_records import TYPES_HEADER
 from headworks.stage.databases import table_reader
 from headworks.stage.databases.row_gaps import GAPS_MAX

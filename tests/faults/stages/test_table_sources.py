@@ -16,7 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Refused
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.records.typed_records import declared_types
 from headworks.stage.databases import id_scan, row_audit, row_gaps, row_horizon, table_source
 from headworks.streams.log.record_batch import Record

@@ -16,7 +16,7 @@ import pytest
 
 from headworks.connector_api.registry import parse_address
 from headworks.errors import Conflict, Refused
-from headworks.model.stages import StageSpec, group_of, is_topic
+from headworks.model.stage.specs import StageSpec, group_of, is_topic
 from headworks.operations.topics.redrive import RedriveOptions, redrive_records
 from headworks.stage import assemble
 from headworks.stage.windowing import upstream, window_delivery

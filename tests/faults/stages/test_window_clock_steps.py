@@ -11,7 +11,7 @@ import pytest
 
 from headworks.foundation import timeline
 from headworks.foundation.timeline import SETTLE_S, Sample, timeline_of
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record

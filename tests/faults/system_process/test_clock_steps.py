@@ -11,8 +11,8 @@ import time
 from datetime import UTC, datetime
 from pathlib import Path
 
+from headworks.model.scheduling.triggers import Cron
 from headworks.model.specs import Ready
-from headworks.model.triggers import Cron
 from support import shifted_clock
 from support.platform import Platform, running, service, task
 from support.waiting import wait_for

@@ -15,7 +15,7 @@ import pytest
 
 from headworks.errors import Unavailable
 from headworks.model.specs import Ready
-from headworks.system.api.history.archives import _put_away
+from headworks.system.api.events.archives import _put_away
 from support.cli import site
 from support.disks import fill, mounted, unwritable_store
 from support.platform import running, service

@@ -13,7 +13,7 @@ import pytest
 
 from headworks.client import Client
 from headworks.home import Layout
-from headworks.system.health.sources.rules import EVIDENCE_S_MAX
+from headworks.system.alarms.rule_conditions import EVIDENCE_S_MAX
 from support.background import settle
 from support.debian_programs import unpacked
 from support.fake_clock import HOUR, MINUTE

@@ -24,9 +24,9 @@ import pytest
 from headworks.home import Layout
 from headworks.host.boot_process import install_boot, start_boot
 from headworks.model.keys import deployment_key
-from headworks.model.releases import Release, Upgrade
+from headworks.model.releases.releases import Release, Upgrade
+from headworks.model.scheduling.triggers import Manual, OnStart
 from headworks.model.specs import PlatformSpec, Probe, Ready, Restart, Stop, UnitSpec
-from headworks.model.triggers import Manual, OnStart
 from support.boot import next_boot_dies_at
 from support.platform import Platform, running
 from support.ports import own_folder

@@ -9,7 +9,7 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from headworks.config.building.schema_evolution import incompatible_changes
-from headworks.model.record_schema import RecordSchema, schema_fault
+from headworks.model.records.record_schema import RecordSchema, schema_fault
 
 NAMES = st.sampled_from(["a", "b"])  # both schemas name them; `x` and `zz` are named by none
 NUMBERS, SIZES = st.sampled_from([-1, 0, 1, 2, 2.5, 6]), st.integers(0, 2)

@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from headworks.core.scheduling.data_triggers import next_items, without_expired
-from headworks.model.trigger_input import InputItem
-from headworks.model.triggers import Data
+from headworks.model.scheduling.trigger_input import InputItem
+from headworks.model.scheduling.triggers import Data
 
 GAPS = st.lists(st.integers(0, 12), max_size=40)
 

@@ -12,7 +12,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from headworks.core.cluster.placement import place
-from headworks.model.placement import Assignments, Needs, Node, NodeChoice
+from headworks.model.cluster.placement import Assignments, Needs, Node, NodeChoice
 from headworks.model.specs import UnitSpec
 
 SEEDS = st.integers(0, 10**9)

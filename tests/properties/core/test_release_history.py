@@ -15,7 +15,7 @@ from headworks.core.releases.release_history import (
     retained,
     rollback_target,
 )
-from headworks.model.assignments import ClusterApp, ClusterRelease, Ended, PlacedUnit, Wanted
+from headworks.model.cluster.assignments import ClusterApp, ClusterRelease, Ended, PlacedUnit, Wanted
 from support.release_clock import Clock
 from support.releases import deploy, release, return_to, task
 from support.shared_apps import ModelCluster

@@ -6,8 +6,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from headworks.model.assignments import PlacedUnit
-from headworks.model.placement import NodeChoice
+from headworks.model.cluster.assignments import PlacedUnit
+from headworks.model.cluster.placement import NodeChoice
 from support.shared_apps import ModelCluster
 
 SEEDS = st.integers(0, 10**9)

@@ -20,7 +20,6 @@ import msgspec
 
 import headworks
 from headworks.errors import Refused
-from headworks.model import stages
 from headworks.stage.interface import Position  # where the released versions have it
 from headworks.streams.log.record_batch import Record
 
@@ -30,6 +29,8 @@ IS_0_1 = not Path(headworks.__path__[0], "stage/assemble.py").exists()
 assemble = import_module("headworks.stage.places" if IS_0_1 else "headworks.stage.assemble")
 HAS_RECORDS = Path(headworks.__path__[0], "records").is_dir()  # since 0.4.0
 windows = import_module("headworks.records.sql.window_query" if HAS_RECORDS else "headworks.streams.window_sql")
+HAS_SUBJECTS = Path(headworks.__path__[0], "model/stage").is_dir()  # since 0.6.0
+stages = import_module("headworks.model.stage.specs" if HAS_SUBJECTS else "headworks.model.stages")
 target_numbers = count()
 
 

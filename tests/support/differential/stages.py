@@ -14,7 +14,7 @@ from functools import partial
 from random import Random
 from typing import Any, Literal, NamedTuple
 
-from headworks.model.alert_rules import RuleSpec
+from headworks.model.alarms.rules import RuleSpec
 
 Shape = Literal["fields", "nested", "bare", "timed"]
 Pair = tuple[Any, Any]  # the fields `a` and `b` of a record; a bare payload is `a`

@@ -17,9 +17,9 @@ import msgspec
 import pytest
 
 from headworks.client import Client
-from headworks.model.releases import Release, Upgrade
+from headworks.model.releases.releases import Release, Upgrade
+from headworks.model.scheduling.triggers import Manual, OnStart
 from headworks.model.specs import PlatformSpec, Probe, Ready, Stop, UnitSpec
-from headworks.model.triggers import Manual, OnStart
 from support.cli import Site, site
 from support.platform import Platform
 from support.ports import free_port

@@ -21,8 +21,8 @@ import pytest
 from headworks.errors import Conflict, Denied, Error, NotFound, Refused
 from headworks.foundation.http_client import request_head
 from headworks.host.resource_usage import sample
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import Ready, UnitSpec
-from headworks.model.triggers import OnStart
 from headworks.streams.log.reader import Reader
 from headworks.unit import Unit, aio
 from headworks.unit.calls import Endpoint, call, call_once

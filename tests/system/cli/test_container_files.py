@@ -27,7 +27,7 @@ from headworks.host.containers.podman import Podman
 from headworks.host.data_directories import DataDirectory
 from headworks.host.volumes.local import LocalVolume
 from headworks.model.specs import DataSpec, UnitSpec
-from headworks.model.volumes import VolumeSpec
+from headworks.model.supervision.volumes import VolumeSpec
 from headworks.operations.services.removal import delete
 
 os.setgroups([]), os.setgid({UID}), os.setuid({UID})

@@ -15,7 +15,7 @@ from headworks.client import Client
 from headworks.errors import Refused, Unavailable
 from headworks.host.volumes.allocations import Allocator, allocate
 from headworks.host.volumes.local import LocalVolume
-from headworks.model.volumes import VolumeSpec
+from headworks.model.supervision.volumes import VolumeSpec
 from support.cli import Site, site
 from support.disks import fill, mounted
 from support.volumes import allocation_pool, apply, listed

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, expect
 
-from headworks.model.triggers import Cron, Every
+from headworks.model.scheduling.triggers import Cron, Every
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.accessibility import axe_core, barriers

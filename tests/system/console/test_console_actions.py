@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, expect
 
-from headworks.model.triggers import Every
+from headworks.model.scheduling.triggers import Every
 from support.browser import Tab, agree, browsing
 from support.console import hourly_later
 from support.platform import Platform, running_in_process, service, task

@@ -21,8 +21,8 @@ import pytest
 from playwright.sync_api import Browser, Locator, Request, expect
 
 import headworks.console
+from headworks.model.scheduling.triggers import Cron
 from headworks.model.specs import AlertSettings, ConsoleSpec, PlatformSpec
-from headworks.model.triggers import Cron
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.browser import ALL_LOOKS, USUAL, Look, Tab, agree, browsing

@@ -17,8 +17,8 @@ import pytest
 from playwright.sync_api import Browser, Locator, Route, expect
 
 from headworks.host.boot_client_blocking import send_request
+from headworks.model.scheduling.triggers import Every
 from headworks.model.specs import AlertSettings, ConsoleSpec, PlatformSpec, Restart, UnitSpec
-from headworks.model.triggers import Every
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.browser import Tab, new_tab, start_console

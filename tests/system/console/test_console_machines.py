@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, Route, expect
 from headworks.client import Client
 from headworks.host.output.files import directory_of
 from headworks.model.state import Now
-from headworks.system.unit_data.reports import FILE_NAME, Reports, read, resources
+from headworks.system.unit_data.unit_reports import FILE_NAME, Reports, read, resources
 from support.browser import Tab, new_tab
 from support.cli import Site
 from support.nodes import joined

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, expect
 
+from headworks.model.scheduling.triggers import Cron
 from headworks.model.specs import Restart
-from headworks.model.triggers import Cron
 from support.browser import Tab, browsing
 from support.platform import Platform, running_in_process, service, task
 

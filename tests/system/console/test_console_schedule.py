@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from headworks.host.boot_client_blocking import send_request
-from headworks.model.triggers import Cron, Every
+from headworks.model.scheduling.triggers import Cron, Every
 from support.browser import Tab, browsing
 from support.platform import Platform, running, service, task
 from support.processes import alive

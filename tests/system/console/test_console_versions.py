@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, expect
 
-from headworks.model.releases import Release, Upgrade
+from headworks.model.releases.releases import Release, Upgrade
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec
-from headworks.model.triggers import OnStart
 from support.browser import LOOKS, Look, Tab, agree, browsing
 from support.cli import HW
 from support.console import Console

@@ -16,7 +16,7 @@ import pytest
 from headworks.client import Client
 from headworks.home import Layout
 from headworks.host.damage_list import keep_entry
-from headworks.model.conditions import Kind
+from headworks.model.health.conditions import Kind
 from support.certificates import self_signed
 from support.cli import Site, site
 from support.debian_programs import unpacked

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 from websockets.sync.client import unix_connect
 
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import HealthSettings, PlatformSpec, TopicSpec
-from headworks.model.triggers import Data
 from headworks.system.health.survey import EVERY_S
 from support.cli import HW
 from support.disks import fill, mounted

@@ -11,7 +11,7 @@ import pytest
 from headworks.client import Client
 from headworks.exit_codes import Exit
 from headworks.nodes.identity import host_and_port, load
-from headworks.system.nodes.members import last_seen
+from headworks.system.cluster.members import last_seen
 from support.cli import Site, site
 from support.etcd import etcd_cluster
 from support.machines import machines, power_off

@@ -13,11 +13,11 @@ import pytest
 
 from headworks.client import Client
 from headworks.errors import Unavailable
-from headworks.model.assignments import Hold
+from headworks.model.cluster.assignments import Hold
 from headworks.nodes.identity import load
 from headworks.store import open_cluster
 from headworks.store.etcd.engine import version_fault
-from headworks.system.nodes.mirror import encode
+from headworks.system.cluster.mirror import encode
 from support.cli import Site, troubles
 from support.etcd import program
 from support.machines import machines

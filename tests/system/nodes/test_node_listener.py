@@ -21,7 +21,7 @@ from headworks.foundation.http_client import request
 from headworks.home import Layout
 from headworks.nodes.calls import call, client_context, context_of, exchange
 from headworks.nodes.identity import Identity, host_and_port, load
-from headworks.system.nodes.listener import GUESTS_MAX, HANDSHAKES_MAX
+from headworks.system.cluster.listener import GUESTS_MAX, HANDSHAKES_MAX
 from support.cli import Site, site
 from support.nodes import Authority, signed_again
 from support.ports import free_port

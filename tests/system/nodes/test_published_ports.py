@@ -11,7 +11,7 @@ import pytest
 from headworks.home import Layout
 from headworks.nodes import nginx as front
 from headworks.nodes.identity import host_and_port, load
-from headworks.system.nodes.ports.nginx_control import NginxControl
+from headworks.system.cluster.ports.nginx_control import NginxControl
 from support.cli import Site
 from support.fronted_nodes import behind_nginx
 from support.machines import power_off

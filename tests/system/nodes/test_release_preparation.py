@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from headworks.client import Client
-from headworks.model.assignments import FetchTask
+from headworks.model.cluster.assignments import FetchTask
 from headworks.operations.listener import Listener
 from headworks.operations.releases.deployment import releases_of
 from headworks.operations.releases.fetching import fetch

@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from headworks.model.assignments import FetchTask
+from headworks.model.cluster.assignments import FetchTask
 from headworks.nodes.calls import connect
 from headworks.nodes.download import download
 from headworks.nodes.identity import load

@@ -22,10 +22,10 @@ from headworks.home import Layout
 from headworks.host.containers.images import ImageStore
 from headworks.host.containers.pins import images_of
 from headworks.host.releases.shared_sources import SourceNote
-from headworks.model.containers import ENTRYPOINT, Container
-from headworks.model.releases import Release
+from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import State
+from headworks.model.supervision.containers import ENTRYPOINT, Container
 from headworks.operations.backup.selection import is_saved
 from headworks.operations.listener import Listener
 from headworks.operations.releases.preparation import Source, prepare

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from headworks.model.scheduling.triggers import File
 from headworks.model.specs import PlatformSpec, TopicSchema, TopicSpec
-from headworks.model.triggers import File
 from support.platform import Platform, running, task
 from support.waiting import wait_for
 

@@ -15,8 +15,8 @@ import pytest
 
 from headworks.config.reading.variables import escape
 from headworks.host.boot_client_blocking import send_request
+from headworks.model.scheduling.triggers import After, Every, OnStart
 from headworks.model.specs import Probe, Ready, Restart, Stop, UnitSpec
-from headworks.model.triggers import After, Every, OnStart
 from support.platform import Platform, running, service, task
 from support.ports import free_port
 from support.processes import alive

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 
-from headworks.operations.charts.__main__ import Charts
+from headworks.historian.charts.__main__ import Charts
 from headworks.streams.address import read
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import START

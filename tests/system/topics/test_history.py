@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from headworks.foundation.file_locks import backup_locks, locked
-from headworks.operations.charts import __main__ as charts
+from headworks.historian.charts import __main__ as charts
 from headworks.streams.address import read
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record

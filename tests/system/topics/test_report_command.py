@@ -14,9 +14,9 @@ from aiosmtpd.controller import Controller
 
 from headworks.client import Client
 from headworks.errors import Denied
-from headworks.operations.query import engine
-from headworks.operations.query.scan import Scan
-from headworks.operations.query.tables import TableCatalog
+from headworks.historian.queries import engine
+from headworks.historian.queries.scan import Scan
+from headworks.historian.queries.tables import TableCatalog
 from headworks.roles import check_topic
 from support.cli import site
 from support.ports import free_port

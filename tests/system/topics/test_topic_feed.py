@@ -11,9 +11,9 @@ from random import Random
 import pytest
 
 from headworks.errors import Error
+from headworks.stage.alarms import topic_feed
+from headworks.stage.alarms.topic_feed import Screen, TopicFeed
 from headworks.stage.kafka import fetch_buffer
-from headworks.stage.rules import topic_feed
-from headworks.stage.rules.topic_feed import Screen, TopicFeed
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.broker_server import running

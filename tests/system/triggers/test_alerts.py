@@ -8,8 +8,8 @@ import time
 
 import pytest
 
+from headworks.model.scheduling.triggers import After, Data
 from headworks.model.specs import AlertSettings, PlatformSpec, Restart
-from headworks.model.triggers import After, Data
 from support.cli import HW
 from support.platform import running, service, task
 from support.receivers import http_server, mail_server

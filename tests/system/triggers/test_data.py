@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.model.triggers import Data, File
+from headworks.model.scheduling.triggers import Data, File
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
 from support.platform import Platform, running, task

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from headworks.model.scheduling.triggers import After, Data
 from headworks.model.specs import Restart
-from headworks.model.triggers import After, Data
 from support.platform import Platform, running, service, task
 from support.waiting import wait_for
 

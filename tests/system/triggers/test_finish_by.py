@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 
 from headworks.host.boot_client_blocking import send_request
 from headworks.host.boot_process import hello
+from headworks.model.scheduling.triggers import Cron
 from headworks.model.specs import FinishBy
-from headworks.model.triggers import Cron
 from support.platform import Platform, running, task
 from support.waiting import wait_for
 

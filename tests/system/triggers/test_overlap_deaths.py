@@ -11,8 +11,8 @@ from typing import get_args
 
 import pytest
 
+from headworks.model.scheduling.triggers import Every, Overlap
 from headworks.model.specs import UnitSpec
-from headworks.model.triggers import Every, Overlap
 from support.platform import Platform, running, task
 from support.waiting import wait_for
 

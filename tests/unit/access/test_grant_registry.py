@@ -11,7 +11,7 @@ import pytest
 from headworks.errors import Conflict, Denied, NotFound, Refused, Unavailable
 from headworks.foundation.redact import digest_of
 from headworks.home import Layout
-from headworks.model import grants
+from headworks.model.access import grants
 from headworks.model.limits import CONSOLE_SESSION_S
 from headworks.system.access import registry as registry_module
 from headworks.system.access.registry import GrantRegistry

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from headworks.model.origin import NODE_HEADER
+from headworks.model.cluster.origin import NODE_HEADER
 from headworks.streams.broker.origins import CHANGE_GAP_MS_MAX, SHARED_MS_MIN, Origins
 from headworks.streams.broker.problem_reports import SharedKey
 from headworks.streams.log.joined_writes import ValidatedBatches

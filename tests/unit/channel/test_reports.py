@@ -13,8 +13,8 @@ import pytest
 from headworks.errors import Refused
 from headworks.model.report_limits import REPORT_BYTES_MAX
 from headworks.model.state import Exit, Instance, Now, Run
-from headworks.system.unit_data import reports
-from headworks.system.unit_data.reports import (
+from headworks.system.unit_data import unit_reports
+from headworks.system.unit_data.unit_reports import (
     KEPT,
     KEPT_RUNS,
     REPEATED_RUNS_MAX,
@@ -76,8 +76,8 @@ def test_no_report_is_lost_when_two_threads_write_at_the_end(tmp_path: Path, mon
             go.wait(60)
         return merged(old, new, kept_runs)
 
-    monkeypatch.setattr(reports, "merged", slow)
-    reporter = reports.Reporter(tmp_path)
+    monkeypatch.setattr(unit_reports, "merged", slow)
+    reporter = unit_reports.Reporter(tmp_path)
     with ThreadPoolExecutor(2) as pool:
         reporter.add("main/web", [reported(b"1", "main/web#1", 1.0)])
         pool.submit(reporter._writer.flush)
@@ -87,14 +87,14 @@ def test_no_report_is_lost_when_two_threads_write_at_the_end(tmp_path: Path, mon
         wait([last], timeout=0.2)
         go.set()
         last.result()
-    assert [report.report for report in reports.read(reporter.path("main/web")).reports] == ["1", "2"]
+    assert [report.report for report in unit_reports.read(reporter.path("main/web")).reports] == ["1", "2"]
 
 
 @pytest.mark.parametrize(("runs", "expected"), [(REPEATED_RUNS_MAX, [10, 10, 20]), (REPEATED_RUNS_MAX + 1, [10, 20])])
 def test_the_usage_of_many_runs_is_written_only_when_it_changes(tmp_path: Path, runs: int, expected: list[int]) -> None:
-    reporter = reports.Reporter(tmp_path)
+    reporter = unit_reports.Reporter(tmp_path)
     for minute, rss_bytes in enumerate((10, 10, 20)):
         used = {f"main/web.{number}#1": (0.0, rss_bytes) for number in range(runs)}
         reporter.add_usage(used, Now(60.0 * minute, 60.0 * minute))
     asyncio.run(reporter.finish())
-    assert [report.report["rss_bytes"] for report in reports.read(reporter.path("main/web.0")).reports] == expected
+    assert [report.report["rss_bytes"] for report in unit_reports.read(reporter.path("main/web.0")).reports] == expected

@@ -22,7 +22,7 @@ from headworks.notifications.message import (
     without_records,
 )
 from headworks.notifications.webhook import FORMATS, Webhook
-from headworks.operations.alerts.options import parse_server
+from headworks.operations.alarms.options import parse_server
 from support.receivers import HttpServer, MailServer, http_server, mail_server
 
 HOST = socket.gethostname()

@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from headworks.connectors.parquet.runtime.target import ParquetTarget
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.operations.backup.archive import Archive
 from headworks.operations.backup.exclusions import Exclusions
 from headworks.operations.backup.report import Report

@@ -24,7 +24,7 @@ from headworks.operations.backup.report import Report
 from headworks.operations.backup.restoring import restore
 from headworks.operations.backup.user_files import UserFiles
 from headworks.store.move_state import StoreEndpoint
-from headworks.system.nodes.store.store_location import StoreLocation, save_store_location
+from headworks.system.cluster.store.store_location import StoreLocation, save_store_location
 from support.cli import HW
 
 DATA = "modules/shop/data"

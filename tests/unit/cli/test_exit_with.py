@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from headworks.cli.exit_with import Outlook, exit_code
+from headworks.model.scheduling.triggers import After, Every, Manual, OnStart
 from headworks.model.specs import UnitSpec
-from headworks.model.triggers import After, Every, Manual, OnStart
 
 BEGAN = 100.0
 AFTER_A = {"triggers": (After({"main/a": "succeeded"}),)}

@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from headworks.cli.commands.configuration import explain
-from headworks.model.triggers import any_case
+from headworks.model.scheduling.triggers import any_case
 from headworks.operations.doctor import CheckedPlatform, resource_limits
 from headworks.operations.machine_hints import hints
 from support.config import loaded_from

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from headworks.errors import Refused
-from headworks.model.selection import Candidates, Selector, begins, targets
+from headworks.model.scheduling.triggers import Hours
 from headworks.model.specs import UnitSpec
-from headworks.model.triggers import Hours
+from headworks.model.supervision.selection import Candidates, Selector, begins, targets
 from headworks.schedules.calendar import Window
 
 UNITS = {"main/db": {"stage": "pre"}, "main/api": {"stage": "post", "team": "a,b"}, "main/free": {}}

@@ -10,10 +10,10 @@ from pathlib import Path
 import duckdb
 import pytest
 
+from headworks.historian.queries.cache import BLOCK_BYTES, QueryCache
+from headworks.historian.queries.scan import ALL_TIME, Scan, narrowed
 from headworks.home import Layout
 from headworks.operations.backup.selection import is_saved
-from headworks.operations.query.cache import BLOCK_BYTES, QueryCache
-from headworks.operations.query.scan import ALL_TIME, Scan, narrowed
 from headworks.system.cleanup.query_cache import UNUSED_S, expire_query_cache
 
 DAY_MS = 86_400_000

@@ -14,10 +14,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from headworks.errors import Refused
+from headworks.historian.queries import engine
+from headworks.historian.queries.scan import Scan
+from headworks.historian.queries.tables import TableCatalog
 from headworks.operations.platform_zone import PlatformZone
-from headworks.operations.query import engine
-from headworks.operations.query.scan import Scan
-from headworks.operations.query.tables import TableCatalog
 from headworks.operations.times import instant
 
 BERLIN, IGNORED = PlatformZone("Europe/Berlin", 2), PlatformZone("Europe/Berlin", 1)

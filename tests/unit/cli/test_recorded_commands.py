@@ -16,8 +16,8 @@ from headworks.errors import Refused, Unavailable
 from headworks.home import Layout
 from headworks.host.pending_changes import ended_changes
 from headworks.system.api.application import ENDPOINTS
-from headworks.system.api.history.recorded_endpoints import DESCRIPTIONS, NOT_RECORDED
-from headworks.system.api.history.recording import is_recorded
+from headworks.system.api.events.recorded_endpoints import DESCRIPTIONS, NOT_RECORDED
+from headworks.system.api.events.recording import is_recorded
 
 
 def contexts(parent: click.Context) -> Iterator[click.Context]:

@@ -4,7 +4,7 @@ import subprocess
 from pathlib import Path
 
 from headworks.host.grant_files import write_grants
-from headworks.model.grants import AccessGrant, AccessState, Credential
+from headworks.model.access.grants import AccessGrant, AccessState, Credential
 from headworks.operations.backup.archive_file import back_up
 from support.cli import HW
 

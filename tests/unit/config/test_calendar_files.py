@@ -8,7 +8,7 @@ import pytest
 
 from headworks.config import load
 from headworks.config.reading.platform_name import name_of_platform
-from headworks.model.triggers import Cron
+from headworks.model.scheduling.triggers import Cron
 
 PLATFORM = """
 version: 1

@@ -18,9 +18,9 @@ from headworks.host.containers.file_agent import OWNERS, restore
 from headworks.host.containers.images import StoredImage
 from headworks.host.containers.network import listener_problem
 from headworks.host.containers.support import missing_range
-from headworks.model.containers import ENTRYPOINT, BindMount, Container, ImageReference
 from headworks.model.digests import run_digest
 from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.supervision.containers import ENTRYPOINT, BindMount, Container, ImageReference
 from headworks.system.api.supervision.output_hints import hint
 from headworks.system.runs.hooks.cgroup import check_enforceable
 from support.config import loaded_from

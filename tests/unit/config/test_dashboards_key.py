@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from headworks.config import Checks, ConfigError, load
-from headworks.model.dashboards import ComparedSpec, DashboardSpec, PanelSpec
+from headworks.model.alarms.thresholds import fields_in, thresholds_in
+from headworks.model.history.dashboards import ComparedSpec, DashboardSpec, PanelSpec
 from headworks.model.specs import PlatformSpec
-from headworks.model.thresholds import fields_in, thresholds_in
 
 REPORTS = "reports: {energy: {topic: meters, hold: 5m, measures: {kwh: {increase: kwh}}}}\n"
 

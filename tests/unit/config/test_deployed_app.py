@@ -11,10 +11,10 @@ from headworks.config.deployed_app import LoadedApp, PlatformContext, app_name, 
 from headworks.config.reading.diagnostics import ConfigError, errors_of
 from headworks.errors import Error
 from headworks.home import watched_path
+from headworks.model.cluster.placement import Needs
 from headworks.model.digests import run_digest
-from headworks.model.placement import Needs
+from headworks.model.scheduling.triggers import File
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
-from headworks.model.triggers import File
 
 PLATFORM = PlatformSpec(
     "plant", {"main/db": UnitSpec("main", "db", "service", ("db",), "/srv")}, {"streams": "embedded"},

@@ -9,8 +9,8 @@ import pytest
 
 from headworks.config import load, settings
 from headworks.errors import NotFound, Refused
+from headworks.model.scheduling.triggers import Cron, Every, Manual, OnStart
 from headworks.model.specs import Ready, UnitSpec
-from headworks.model.triggers import Cron, Every, Manual, OnStart
 from support.config import loaded_from
 
 HEAD = "platform: p\n"

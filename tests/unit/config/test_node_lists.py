@@ -10,13 +10,13 @@ import pytest
 from headworks.config import ConfigError, RunFacts, expand_unit
 from headworks.config.deployed_app import PlatformContext
 from headworks.connector_api.lists.device_lists import unpack
-from headworks.devices.labels import topic_labels
 from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.model.digests import run_digest
-from headworks.model.stages import stage_in
+from headworks.model.stage.specs import stage_in
 from headworks.nodes import identity
 from headworks.operations.releases.node_settings import check_labels, with_row_digests
+from headworks.signals.labels import topic_labels
 from support.config import loaded_from
 
 POLL = 'stages: {poll: {from: "modbus://*", fields: {level: coil 0}, to: readings, hosts: "%s"}}\n'

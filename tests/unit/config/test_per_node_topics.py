@@ -7,8 +7,8 @@ import json
 import pytest
 
 from headworks.config.reading.diagnostics import ConfigError
-from headworks.model.origin import NODE_HEADER, QUALIFIED_KEY_SQL
-from headworks.stage.rules.alert_rule import AlertRule
+from headworks.model.cluster.origin import NODE_HEADER, QUALIFIED_KEY_SQL
+from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Record
 from support.config import loaded_from

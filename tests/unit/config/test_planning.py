@@ -9,8 +9,8 @@ import pytest
 
 from headworks.config import plan
 from headworks.config.planning import Change
+from headworks.model.cluster.placement import Needs, NodeChoice
 from headworks.model.digests import config_digest
-from headworks.model.placement import Needs, NodeChoice
 from headworks.model.specs import PlatformSpec, Probe, TopicSchema, TopicSpec, UnitSpec, Upgrade
 from support.config import loaded_from
 

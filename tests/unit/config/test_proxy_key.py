@@ -12,9 +12,9 @@ from headworks.config.reading.diagnostics import ConfigError
 from headworks.config.run_environment import RunFacts, expand_unit
 from headworks.core.apply_config import with_derived
 from headworks.core.supervision.renamed_units import running_predecessor
-from headworks.model.routes import public_urls
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Instance, Run, State
+from headworks.model.supervision.routes import public_urls
 from headworks.nodes.published import is_fronted
 
 

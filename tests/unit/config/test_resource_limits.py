@@ -9,7 +9,7 @@ import pytest
 from headworks.config import Checks, ConfigError, Loaded, errors_of
 from headworks.config.planning import plan
 from headworks.model.digests import run_digest
-from headworks.model.resource_limits import ResourceLimits
+from headworks.model.supervision.resource_limits import ResourceLimits
 from support.config import loaded_from
 
 

@@ -9,7 +9,7 @@ import pytest
 from headworks.config.secret_files import SecretFiles, check_name, check_value
 from headworks.config.secrets import referenced_secrets
 from headworks.errors import Refused
-from headworks.model.secrets import SecretCopy, SecretVersion, next_version, status_of, successor
+from headworks.model.access.secrets import SecretCopy, SecretVersion, next_version, status_of, successor
 
 OLD, NEW, UNRELATED = (SecretCopy(True, SecretVersion(*key)) for key in ((1, "a"), (2, "a"), (3, "b")))
 MISSING, LOCAL, REMOVED = SecretCopy(), SecretCopy(True), SecretCopy(False, SecretVersion(4, "a", removed=True))

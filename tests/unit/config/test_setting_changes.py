@@ -18,7 +18,7 @@ from headworks.config.differences.compare import changed_definition
 from headworks.config.differences.limits import Limits
 from headworks.config.differences.values import values_of
 from headworks.foundation.redact import MARK, Redactor
-from headworks.model.replication import Definition, ReplicaMember
+from headworks.model.cluster.replication import Definition, ReplicaMember
 from headworks.model.specs import Stop
 from support.config import loaded_from
 

@@ -14,7 +14,7 @@ from headworks.connector_api.lists.findings import GROUPS_MAX, Findings
 from headworks.connector_api.lists.reading import read_list
 from headworks.connector_api.polling import lists as generic
 from headworks.connectors.modbus.lists import TAGS
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from support.config import loaded_from
 from support.workbooks import sheet_xml, workbook
 

@@ -12,7 +12,7 @@ from headworks.config.reading.diagnostics import ConfigError, errors_of
 from headworks.host.data_directories import abandoned_data
 from headworks.model.digests import run_digest
 from headworks.model.specs import PlatformSpec
-from headworks.model.volumes import VolumeSpec
+from headworks.model.supervision.volumes import VolumeSpec
 from support.config import loaded_from
 
 

@@ -11,12 +11,12 @@ import pyarrow as pa
 import pytest
 
 from headworks.foundation.redact import MARK, Redactor
+from headworks.historian.charts.archive_scan import _column
+from headworks.historian.charts.arrow_extraction import extract_numbers
+from headworks.historian.charts.extraction import extract
+from headworks.historian.charts.request import Selection
 from headworks.history.files.file_index import may_have_keys
 from headworks.history.files.parquet_columns import TIME
-from headworks.operations.charts.archive_scan import _column
-from headworks.operations.charts.arrow_extraction import extract_numbers
-from headworks.operations.charts.extraction import extract
-from headworks.operations.charts.request import Selection
 from headworks.streams.log.record_batch import Record, compressed, pack, seal, search_keys, unpack
 
 

@@ -8,9 +8,9 @@ from datetime import UTC
 
 import pytest
 
-from headworks.operations.charts.downsampling import BUCKETS_MAX, Downsampler
-from headworks.operations.charts.extraction import QUALITY, extract
-from headworks.operations.charts.request import ChartRequest, Selection
+from headworks.historian.charts.downsampling import BUCKETS_MAX, Downsampler
+from headworks.historian.charts.extraction import QUALITY, extract
+from headworks.historian.charts.request import ChartRequest, Selection
 
 
 @pytest.mark.parametrize("seed", range(8))

@@ -5,19 +5,19 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from headworks.core.episodes import exchange
-from headworks.core.episodes.exchange import Link, accept, offer
-from headworks.core.episodes.log import EpisodeLog
-from headworks.core.episodes.recording import EpisodeRecording, RuleSource
+from headworks.core.alarms import episode_exchange
+from headworks.core.alarms.episode_exchange import Link, accept, offer
+from headworks.core.alarms.episode_log import EpisodeLog
+from headworks.core.alarms.episode_recording import EpisodeRecording, RuleSource
 from headworks.errors import Refused
-from headworks.model.alert_rules import RuleSpec, Violation
-from headworks.model.alerts import Alert, Occurrence, Problem
-from headworks.model.episodes import NOTES_MAX, Episode, EpisodeNote, Notified
-from headworks.model.notifications import Notice
+from headworks.model.alarms.alerts import Alert, Occurrence, Problem
+from headworks.model.alarms.episodes import NOTES_MAX, Episode, EpisodeNote, Notified
+from headworks.model.alarms.notifications import Notice
+from headworks.model.alarms.rules import RuleSpec, Violation
 from headworks.streams.log.journal import Journal
 from headworks.streams.log.segment import base_offsets, size_of
-from headworks.system.journals import episodes as journals
-from headworks.system.journals.episodes import EpisodeJournal
+from headworks.system.alarms import episode_journal as journals
+from headworks.system.alarms.episode_journal import EpisodeJournal
 
 NOTE = EpisodeNote(5.0, "ann", "valve")
 HOT = RuleSource(RuleSpec("hot"), "readings")
@@ -109,7 +109,7 @@ def test_a_write_may_exceed_a_segment(tmp_path, monkeypatch):
 
 
 def test_concurrent_changes_merge_and_a_replaced_node_gets_its_history_back(monkeypatch):
-    monkeypatch.setattr(exchange, "BATCH_MAX", 2)
+    monkeypatch.setattr(episode_exchange, "BATCH_MAX", 2)
     a, b = EpisodeLog(), log_of(*map(episode, range(5)), episode(9, is_shared=True))
     synchronize(a, b, "b")
     assert [item.about for item in a.episodes.values()] == ["rule:hot:p@b"] * 5
@@ -129,7 +129,7 @@ def test_an_edge_node_reads_and_changes_only_its_own_episodes():
     synchronize(server, edge, "box", is_edge=True)
     assert server.episodes.pop("p4").node == "box" and server.episodes == before and len(edge.episodes) == 4
     with pytest.raises(Refused, match="episodes of box"):
-        accept(server, Link("a", "box", is_edge=True), exchange.EpisodeExchange(episodes=({"id": 1},)), 9.0)
+        accept(server, Link("a", "box", is_edge=True), episode_exchange.EpisodeExchange(episodes=({"id": 1},)), 9.0)
 
 
 def test_a_rule_that_moves_to_another_node_continues_its_episode():

@@ -7,13 +7,11 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
-from headworks.core import notifications
-from headworks.core.alerts import ALERTS_MAX, GROUPED_MAX, Findings, Memory, judge, reopened
-from headworks.core.cluster import alert_exchange
-from headworks.core.cluster.standby_alerts import TAKEOVER_S, StandbyAlerts
-from headworks.core.consequences import consequences
-from headworks.core.episodes.history import episodes_of, rank
-from headworks.core.notification_routes import (
+from headworks.core.alarms import alert_exchange, notifications
+from headworks.core.alarms.alerts import ALERTS_MAX, GROUPED_MAX, Findings, Memory, judge, reopened
+from headworks.core.alarms.consequences import consequences
+from headworks.core.alarms.episode_history import episodes_of, rank
+from headworks.core.alarms.notification_routes import (
     CONFIRMATION_S,
     destination_name,
     escalates,
@@ -21,19 +19,20 @@ from headworks.core.notification_routes import (
     unconfirmed,
     withheld,
 )
-from headworks.core.refused_notices import Refusals
+from headworks.core.alarms.refused_notices import Refusals
+from headworks.core.alarms.standby_alerts import TAKEOVER_S, StandbyAlerts
 from headworks.core.turn import step
 from headworks.model import codec
-from headworks.model.alert_controls import AlertControlsChanged, Retirement, Silence, SilenceIndex, silences_in
-from headworks.model.alert_rules import RuleSpec
-from headworks.model.alerts import Alert, AlertAcknowledged, AlertsSeen, Problem
-from headworks.model.conditions import Condition, Kind
+from headworks.model.alarms.alerts import Alert, AlertAcknowledged, AlertsSeen, Problem
+from headworks.model.alarms.controls import AlertControlsChanged, Retirement, Silence, SilenceIndex, silences_in
+from headworks.model.alarms.notifications import Notice, Outbox
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY
-from headworks.model.notifications import Notice, Outbox
 from headworks.model.specs import AlertRoute, AlertSettings, PlatformSpec, UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.model.state import Now, State
-from headworks.system.alerts.floods import with_members
+from headworks.system.alarms.floods import with_members
 
 START = 1_790_000_000.0
 HOT = Problem("rule:hot:pump-1", "too hot", final=True, severity="critical")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from headworks.core.alerts import ALERTS_MAX, Findings, Memory, judge, next_check_s
+from headworks.core.alarms.alerts import ALERTS_MAX, Findings, Memory, judge, next_check_s
 from headworks.core.turn import step
 from headworks.model import codec
-from headworks.model.alerts import AlertAcknowledged, Problem
+from headworks.model.alarms.alerts import AlertAcknowledged, Problem
 from headworks.model.keys import ALERTS_KEY
 from headworks.model.specs import AlertSettings, PlatformSpec
 from headworks.model.state import Now, State

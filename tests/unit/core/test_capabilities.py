@@ -6,11 +6,11 @@ import json
 
 from headworks.core.cluster.own_assignment import to_prepare
 from headworks.core.cluster.placement import place
-from headworks.model.assignments import ClusterApp, ClusterRelease, PlacedUnit
-from headworks.model.placement import Assignments, Needs, Node, NodeChoice
-from headworks.model.resource_limits import ResourceLimits
+from headworks.model.cluster.assignments import ClusterApp, ClusterRelease, PlacedUnit
+from headworks.model.cluster.placement import Assignments, Needs, Node, NodeChoice
 from headworks.model.specs import UnitSpec
-from headworks.system.nodes.mirror import decode, encode
+from headworks.model.supervision.resource_limits import ResourceLimits
+from headworks.system.cluster.mirror import decode, encode
 
 MEMORY = frozenset({"limits.memory"})
 NODES = {"a": Node("a"), "b": Node("b", capabilities=MEMORY)}

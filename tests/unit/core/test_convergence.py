@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from headworks.core.cluster.convergence import faults
 from headworks.core.cluster.placement import place
 from headworks.core.cluster.view import Cluster
-from headworks.model.assignments import AppReport, Hold, PlacedUnit
-from headworks.model.placement import Assignments, Node, NodeChoice
+from headworks.model.cluster.assignments import AppReport, Hold, PlacedUnit
+from headworks.model.cluster.placement import Assignments, Node, NodeChoice
 from support.shared_apps import ModelCluster
 
 UNITS = {

@@ -9,9 +9,9 @@ from headworks.core.supervision.supervise import RESTARTS_BURST, RESTARTS_PER_S
 from headworks.core.turn import step
 from headworks.model import events as e
 from headworks.model.actions import SetStatus, StartRun
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, Restart, UnitSpec
 from headworks.model.state import Exit, Now, State
-from headworks.model.triggers import OnStart
 
 MANY = 1000
 

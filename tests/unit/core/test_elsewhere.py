@@ -14,12 +14,12 @@ from headworks.core.cluster.task_records import record_of
 from headworks.core.supervision import dependencies
 from headworks.core.turn import step
 from headworks.model import events as e
-from headworks.model.placement import Assignments, Here, NodeChoice
-from headworks.model.releases import Deployment, Release, Rollout
-from headworks.model.remote_dependencies import NodeInstances, OtherInstance, Reached, RemoteUnits
+from headworks.model.cluster.placement import Assignments, Here, NodeChoice
+from headworks.model.cluster.remote_dependencies import NodeInstances, OtherInstance, Reached, RemoteUnits
+from headworks.model.releases.releases import Deployment, Release, Rollout
+from headworks.model.scheduling.triggers import After, OnStart
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, Now, Request, State, Status
-from headworks.model.triggers import After, OnStart
 
 ANY, NOW = NodeChoice(), Now(1000.0, 1000.0)
 FETCHED = "a/fetch/succeeded"

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from headworks.core.scheduling.data_triggers import event_tasks
+from headworks.model.scheduling.triggers import After, Data, OnStart, Trigger
 from headworks.model.specs import UnitSpec
-from headworks.model.triggers import After, Data, OnStart, Trigger
 
 
 def units(**triggers: tuple[Trigger, ...]) -> dict[str, UnitSpec]:

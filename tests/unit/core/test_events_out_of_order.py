@@ -5,9 +5,9 @@ from __future__ import annotations
 from headworks.core.fold import fold
 from headworks.core.turn import step
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import Every, OnStart
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec
 from headworks.model.state import Now, State, Status
-from headworks.model.triggers import Every, OnStart
 
 NOW = Now(1000.0, 1000.0)
 

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.core.cluster.fleet import is_awaited
-from headworks.model.assignments import PlacedUnit
-from headworks.model.placement import NodeChoice
+from headworks.model.cluster.assignments import PlacedUnit
+from headworks.model.cluster.placement import NodeChoice
 from support.shared_apps import ModelCluster
 
 EVERY = {"collect": PlacedUnit(node=NodeChoice(labels={"role": "edge"}, every=True))}

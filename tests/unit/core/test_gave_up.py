@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from headworks.core.turn import step
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import Every, OnStart
 from headworks.model.specs import PlatformSpec, Restart, UnitSpec
 from headworks.model.state import Exit, Now, State
-from headworks.model.triggers import Every, OnStart
 
 
 def test_giving_up_on_a_service_is_reported_once() -> None:

@@ -6,8 +6,7 @@ import pytest
 
 from headworks.core.health.machine import machine_parts
 from headworks.core.health.readings_over_time import ReadingHistory, with_reading
-from headworks.model.health import HealthPart, HealthState, all_parts, group, part
-from headworks.model.readings import (
+from headworks.model.health.machine_readings import (
     FileSystem,
     LimitedResource,
     Machine,
@@ -16,6 +15,7 @@ from headworks.model.readings import (
     Pressure,
     Processors,
 )
+from headworks.model.health.tree import HealthPart, HealthState, all_parts, group, part
 from headworks.model.specs import HealthSettings
 
 GB = 10**9

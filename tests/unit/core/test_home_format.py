@@ -8,12 +8,12 @@ from typing import Any
 
 import msgspec
 
-from headworks.model.alerts import Alert
+from headworks.model.alarms.alerts import Alert
 from headworks.model.codec import AppliedConfig
 from headworks.model.compatibility import spec_fields
 from headworks.model.events import ConfigApplied
 from headworks.model.home_format import FORMAT, NEW_VALUES, needs_newer
-from headworks.model.releases import Deployment, Release
+from headworks.model.releases.releases import Deployment, Release
 from headworks.model.specs import PlatformSpec, Probe, UnitSpec
 from headworks.model.state import Instance, PreviousSpec, Request, TriggerState
 from headworks.system.loop.state_store import Part

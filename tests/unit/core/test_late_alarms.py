@@ -6,14 +6,14 @@ from datetime import UTC
 
 import msgspec
 
-from headworks.core.alerts import Findings, Memory, event_data, judge, resolved_text
-from headworks.core.episodes.late_alarms import HOLD_S, LATE_S, OTHERS, LateAlarms
-from headworks.core.episodes.log import EpisodeLog
-from headworks.core.episodes.recording import EpisodeRecording, RuleSource
-from headworks.model.alert_rules import RuleSpec, Violation
-from headworks.model.alerts import Alert, Occurrence, Problem
-from headworks.model.conditions import Condition, Kind
-from headworks.model.fleet import LATE_ALARMS_MAX, CheckIn
+from headworks.core.alarms.alerts import Findings, Memory, event_data, judge, resolved_text
+from headworks.core.alarms.episode_log import EpisodeLog
+from headworks.core.alarms.episode_recording import EpisodeRecording, RuleSource
+from headworks.core.alarms.late_alarms import HOLD_S, LATE_S, OTHERS, LateAlarms
+from headworks.model.alarms.alerts import Alert, Occurrence, Problem
+from headworks.model.alarms.rules import RuleSpec, Violation
+from headworks.model.cluster.fleet import LATE_ALARMS_MAX, CheckIn
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.specs import AlertSettings
 from headworks.model.state import Now
 

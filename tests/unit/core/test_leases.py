@@ -9,11 +9,11 @@ from headworks.core.cluster.task_records import STEADY, record_of
 from headworks.core.turn import Turn, step
 from headworks.model import events as e
 from headworks.model.actions import Spawn
-from headworks.model.leases import TaskRecord
-from headworks.model.placement import NodeChoice
+from headworks.model.cluster.leases import TaskRecord
+from headworks.model.cluster.placement import NodeChoice
+from headworks.model.scheduling.triggers import Every, OnStart
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, Instance, Now, Request, Run, Start, State, Status, Verb
-from headworks.model.triggers import Every, OnStart
 
 ANY = NodeChoice()
 WRITER = UnitSpec("a", "w", "service", ("x",), "/", node=ANY, exclusive=True, leased=True, triggers=(OnStart(),))

@@ -8,9 +8,9 @@ from headworks.core.decide import decide
 from headworks.core.fold import fold
 from headworks.core.turn import step
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec
 from headworks.model.state import Exit, Now, State
-from headworks.model.triggers import OnStart
 
 MANY = 50
 

@@ -8,9 +8,9 @@ from headworks.core.decide import pending_effects
 from headworks.core.turn import step
 from headworks.model import actions as a
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import Cron, Manual, OnStart
 from headworks.model.specs import Kind, PlatformSpec, Ready, UnitSpec
 from headworks.model.state import Exit, Now, Request, State
-from headworks.model.triggers import Cron, Manual, OnStart
 from headworks.names import resolve_all
 from support.effort import calls_of
 

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from headworks.core.cluster.own_assignment import next_event, report_of
 from headworks.core.turn import step
 from headworks.model import events as e
-from headworks.model.assignments import AppAssignment, AppReport, PlacedUnit
-from headworks.model.placement import Here, NodeChoice
-from headworks.model.remote_dependencies import Reached, RemoteUnits
+from headworks.model.cluster.assignments import AppAssignment, AppReport, PlacedUnit
+from headworks.model.cluster.placement import Here, NodeChoice
+from headworks.model.cluster.remote_dependencies import Reached, RemoteUnits
+from headworks.model.scheduling.triggers import After, Every, Hours, Manual, OnStart, StoreChange, Trigger
 from headworks.model.specs import Ready, UnitSpec
 from headworks.model.state import Exit, Now, Request, State, Verb
-from headworks.model.triggers import After, Every, Hours, Manual, OnStart, StoreChange, Trigger
 from headworks.schedules.calendar import Window
 from support.releases import release, service, task
 from support.shared_apps import ModelCluster

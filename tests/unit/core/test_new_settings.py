@@ -12,10 +12,10 @@ from headworks.config import plan
 from headworks.config.required_format import required_format
 from headworks.model.compatibility import NewValues, Since
 from headworks.model.digests import config_digest, run_digest
-from headworks.model.proxy import ServiceProxy
-from headworks.model.resource_limits import ResourceLimits
+from headworks.model.scheduling.triggers import Manual
 from headworks.model.specs import PlatformSpec, Probe, TopicSpec, UnitSpec
-from headworks.model.triggers import Manual
+from headworks.model.supervision.proxy import ServiceProxy
+from headworks.model.supervision.resource_limits import ResourceLimits
 
 UNIT = UnitSpec("main", "web", "service", ("serve",), "/")
 

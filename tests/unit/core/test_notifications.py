@@ -7,10 +7,10 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from headworks.core import notifications
-from headworks.core.alerts import Findings, Memory, judge
-from headworks.model.alerts import Alert, Problem
-from headworks.model.notifications import Declaration, Outbox, Receipt
+from headworks.core.alarms import notifications
+from headworks.core.alarms.alerts import Findings, Memory, judge
+from headworks.model.alarms.alerts import Alert, Problem
+from headworks.model.alarms.notifications import Declaration, Outbox, Receipt
 from headworks.model.specs import AlertSettings
 from headworks.model.state import Now
 

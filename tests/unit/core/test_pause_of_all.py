@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from headworks.core.turn import step
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import Cron, Trigger
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Now, Pause, Request, State
-from headworks.model.triggers import Cron, Trigger
 from headworks.system.api.supervision.pauses import pauses_in
 
 NOW = Now(1000.0, 1_777_896_000.0)

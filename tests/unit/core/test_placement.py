@@ -11,9 +11,9 @@ import msgspec
 import pytest
 
 from headworks.core.cluster.placement import assignment_of, moves_wait_until, place
-from headworks.model.placement import Assignments, Needs, Node, NodeChoice
+from headworks.model.cluster.placement import Assignments, Needs, Node, NodeChoice
+from headworks.model.scheduling.triggers import After, OnStart
 from headworks.model.specs import UnitSpec
-from headworks.model.triggers import After, OnStart
 
 MB = 1000**2
 ANY = NodeChoice()

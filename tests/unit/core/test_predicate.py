@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from headworks.model.predicate import parse
+from headworks.model.scheduling.predicate import parse
 
 RECORD = {
     "key": "pump-1",

@@ -7,10 +7,10 @@ import pytest
 from headworks.core.health.process_failures import HANG_LISTED_S, SERIES_GAP_S, ProcessFailures
 from headworks.core.turn import step
 from headworks.model import events as e
-from headworks.model.alerts import Alert, AlertsSeen, Problem
+from headworks.model.alarms.alerts import Alert, AlertsSeen, Problem
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec
 from headworks.model.state import Exit, Now, State
-from headworks.model.triggers import OnStart
 from headworks.system.health.sources.units import _is_between_reported_crashes
 
 

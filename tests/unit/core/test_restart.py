@@ -6,9 +6,9 @@ import pytest
 
 from headworks.core.scheduling.overlap import with_restart
 from headworks.core.supervision.restart import delay_s, ended_well, restart, should_restart
+from headworks.model.scheduling.trigger_input import InputItem, TriggerInput
 from headworks.model.specs import Restart, UnitSpec
 from headworks.model.state import Exit, Instance, Now, Run, Start
-from headworks.model.trigger_input import InputItem, TriggerInput
 
 RULE = Restart(backoff_s=0.1, backoff_max_s=60, jitter=0.0)
 

@@ -7,9 +7,9 @@ from headworks.core.turn import step
 from headworks.model import codec
 from headworks.model import events as e
 from headworks.model.keys import PLATFORM_KEY, instance_key, previous_key, spec_key
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec
 from headworks.model.state import Now, State
-from headworks.model.triggers import OnStart
 
 
 def _applied(command: str, **more: object) -> e.ConfigApplied:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 
 from headworks.config import plan
+from headworks.model.cluster.placement import NodeChoice
 from headworks.model.digests import config_digest, run_digest
-from headworks.model.placement import NodeChoice
 from headworks.model.specs import PlatformSpec, UnitSpec
 
 

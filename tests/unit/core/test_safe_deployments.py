@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from headworks.core.releases.release_alerts import UNDEPLOYED_S, local_faults, paused_faults
 from headworks.core.releases.upgrade_waves import migrations, sequences
 from headworks.model import events as e
-from headworks.model.assignments import PlacedUnit
-from headworks.model.placement import NodeChoice
+from headworks.model.cluster.assignments import PlacedUnit
+from headworks.model.cluster.placement import NodeChoice
+from headworks.model.scheduling.triggers import Every, Manual, OnStart, Trigger
 from headworks.model.specs import Ready, UnitSpec, Upgrade
 from headworks.model.state import Exit, Run, Status
-from headworks.model.triggers import Every, Manual, OnStart, Trigger
 from support.release_clock import Clock
 from support.releases import deploy, release, return_to, service, task
 from support.shared_apps import ModelCluster

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.core.cluster.leader import decide
-from headworks.model.assignments import AppReport, NodeReport, PlacedUnit
-from headworks.model.placement import Needs, NodeChoice
+from headworks.model.cluster.assignments import AppReport, NodeReport, PlacedUnit
+from headworks.model.cluster.placement import Needs, NodeChoice
 from support.shared_apps import ModelCluster
 
 ANY, MOON = NodeChoice(), NodeChoice(labels={"site": "moon"})

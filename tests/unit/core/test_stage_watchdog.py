@@ -6,10 +6,10 @@ import pytest
 
 from headworks.core.turn import step
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.model.state import Now, State
-from headworks.model.triggers import OnStart
 
 RUN, NOW = "main/copy#1", Now(1000.0, 1000.0)
 

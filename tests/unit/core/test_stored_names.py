@@ -10,10 +10,10 @@ import pytest
 
 from headworks.model.codec import AppliedConfig
 from headworks.model.events import HistoryEvent
+from headworks.model.scheduling.trigger_input import InputItem, RunInput, TriggerInput, WatchedInput
+from headworks.model.scheduling.triggers import StoreChange, Trigger
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, PreviousSpec, Run, Start, Status, TriggerState
-from headworks.model.trigger_input import InputItem, RunInput, TriggerInput, WatchedInput
-from headworks.model.triggers import StoreChange, Trigger
 
 FILES = TriggerInput("/in/", (InputItem("a.csv", 7, 1.5),))
 FILES_STORED = {"source": "/in/", "arrivals": [["a.csv", 7, 1.5]]}

@@ -7,9 +7,9 @@ import pytest
 from headworks.core.fold import fold
 from headworks.core.turn import step
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Now, State
-from headworks.model.triggers import OnStart
 
 NOW, RUN = Now(0, 0), "main/web#1"
 WEB = UnitSpec("main", "web", "service", ("web",), "/", triggers=(OnStart(),))

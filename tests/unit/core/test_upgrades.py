@@ -9,7 +9,7 @@ from headworks.core.supervision.rollout import update_progress
 from headworks.core.turn import step
 from headworks.model import codec
 from headworks.model import events as e
-from headworks.model.releases import Release
+from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec, Probe, Ready, UnitSpec
 from headworks.model.state import Exit, Now, Request
 from support.effort import calls_of

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from headworks.devices.baseline import WAIT_S, Comparison, Shortfall, baseline_of
-from headworks.devices.table import DeviceTable
-from headworks.model.device_readings import DeviceFault, SourceStatus
 from headworks.model.events import SourcesChecked, UpgradeControlled
-from headworks.model.releases import SourceCheck
+from headworks.model.releases.releases import SourceCheck
+from headworks.model.signals.device_readings import DeviceFault, SourceStatus
 from headworks.model.specs import Ready
-from headworks.stage.devices.feed import DeviceFeed
+from headworks.signals.baseline import WAIT_S, Comparison, Shortfall, baseline_of
+from headworks.signals.table import DeviceTable
+from headworks.stage.signals.feed import DeviceFeed
 from headworks.streams.log.record_batch import Record
 from headworks.system.runs.source_checks import STARTING_S, result_of
 from support.release_clock import Clock

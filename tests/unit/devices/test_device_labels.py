@@ -10,15 +10,15 @@ import msgspec
 import pytest
 
 from headworks.connector_api.lists.device_lists import pack
-from headworks.core.notification_routes import withheld
-from headworks.devices.labels import RecordSelector, label_candidates, topic_labels
+from headworks.core.alarms.notification_routes import withheld
 from headworks.errors import Refused
-from headworks.model.alert_controls import Silence, SilenceIndex
-from headworks.model.alerts import Alert, Problem
-from headworks.model.devices import DeviceGroup, device_id, split_device_id
+from headworks.model.alarms.alerts import Alert, Problem
+from headworks.model.alarms.controls import Silence, SilenceIndex
 from headworks.model.label_selectors import device_selectors, fits_labels
+from headworks.model.signals.devices import DeviceGroup, device_id, split_device_id
 from headworks.model.specs import AlertRoute, AlertSettings, PlatformSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
+from headworks.signals.labels import RecordSelector, label_candidates, topic_labels
 from support.config import loaded_from
 
 PLATFORM = """version: 2

@@ -12,15 +12,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from headworks.devices.conditions import LISTED_MAX, device_conditions, with_devices
-from headworks.devices.last_seen import LastSeen
-from headworks.devices.search import Device, DeviceFilter, select
-from headworks.devices.table import DeviceTable
 from headworks.foundation.redact import Redactor
-from headworks.model.alerts import Alert, Problem
-from headworks.model.conditions import Condition, ConditionRegistry
-from headworks.model.device_readings import DeviceFault, DeviceUpdate, SourceStatus
-from headworks.stage.devices.feed import DeviceFeed
+from headworks.model.alarms.alerts import Alert, Problem
+from headworks.model.health.conditions import Condition, ConditionRegistry
+from headworks.model.signals.device_readings import DeviceFault, DeviceUpdate, SourceStatus
+from headworks.signals.conditions import LISTED_MAX, device_conditions, with_devices
+from headworks.signals.last_seen import LastSeen
+from headworks.signals.search import Device, DeviceFilter, select
+from headworks.signals.table import DeviceTable
+from headworks.stage.signals.feed import DeviceFeed
 from headworks.streams.log.record_batch import Record
 from headworks.values import Value
 from support.config import loaded_from

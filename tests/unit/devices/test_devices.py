@@ -9,14 +9,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from headworks.devices.search import Device, DeviceFilter, select
-from headworks.devices.table import DeviceTable
 from headworks.foundation.redact import MARK, Redactor
 from headworks.model.specs import PlatformSpec
-from headworks.stage.devices.feed import DeviceFeed
+from headworks.signals.search import Device, DeviceFilter, select
+from headworks.signals.table import DeviceTable
+from headworks.stage.signals.feed import DeviceFeed
 from headworks.streams.log.record_batch import Record
-from headworks.system.api.data.devices import Devices
 from headworks.system.api.forwarding.node_responses import Marks
+from headworks.system.api.signals.devices import Devices
 
 
 def filled(directory: Path, *pairs: tuple[str, bytes], source: str = "mqtt") -> tuple[DeviceFeed, DeviceTable]:
@@ -89,7 +89,7 @@ def test_a_crash_loses_no_device_and_revives_no_retired_one(tmp_path: Path) -> N
 def test_the_least_recent_devices_are_evicted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: str, size: int
 ) -> None:
-    monkeypatch.setattr(f"headworks.model.device_readings.{limit}", size)
+    monkeypatch.setattr(f"headworks.model.signals.device_readings.{limit}", size)
     feed, table = filled(tmp_path, ("a", b"1"), ("b", b"1"), ("a", b"2"))
     feed.add([Record(b"c", b"1")])
     table.update("main/in", feed.update_after(3))

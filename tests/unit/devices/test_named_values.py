@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from headworks.model.report_limits import TEXT_MAX
-from headworks.stage.devices.named_values import publish_values
 from headworks.stage.run_context import RunContext, run_context
+from headworks.stage.signals.named_values import publish_values
 from headworks.unit.outbox import Outbox
 
 UNCHANGED = (0.1, -0.0, 1e300, 5e-324, 3.0, 3, True, None, "Zürich")

@@ -18,6 +18,9 @@ import pytest
 from headworks.connectors.parquet.runtime import maintenance
 from headworks.connectors.parquet.runtime.range_target import ArchiveRange
 from headworks.connectors.parquet.runtime.target import ParquetTarget, create_target
+from headworks.historian.queries import engine
+from headworks.historian.queries.scan import ALL_TIME, Scan
+from headworks.historian.queries.tables import TableCatalog
 from headworks.history import overlap
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.merging import Merge
@@ -25,11 +28,8 @@ from headworks.history.files.parquet_columns import Columns
 from headworks.history.files.storage import DirectoryStorage
 from headworks.history.snapshot import ArchiveSnapshot
 from headworks.history.topic_chunks import chunks_in
-from headworks.model.positions import Position
-from headworks.model.stages import StageSpec
-from headworks.operations.query import engine
-from headworks.operations.query.scan import ALL_TIME, Scan
-from headworks.operations.query.tables import TableCatalog
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.recompute.ranges import TimeRange
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topic_lookup import id_of

@@ -32,7 +32,7 @@ from headworks.history.files.lineage import lineage_path, read_lineage
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.storage import DirectoryStorage
 from headworks.home import Layout
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.streams.log.record_batch import Record
 from support.routes import route, target_at
 from support.waiting import wait_for

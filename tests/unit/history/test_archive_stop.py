@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 
 from headworks.errors import Unavailable
 from headworks.history.files.original_files import RecordBuffer
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage import assemble
 from support.waiting import wait_for
 

@@ -16,8 +16,8 @@ from headworks.history.changes.edits import Delete, RowSelection
 from headworks.history.changes.recomputed import RecomputedFiles
 from headworks.history.coverage import Coverage, Gap, joined
 from headworks.history.files.file_names import DAY_MS
-from headworks.model.positions import Position
-from headworks.model.stages import StageSpec
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.interface import move_position
 from headworks.stage.recompute.messages import ColumnSum
 from headworks.stage.recompute.ranges import TimeRange

@@ -14,9 +14,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from headworks.errors import Refused
-from headworks.operations.exports import cells
-from headworks.operations.exports.readings import Exports
-from headworks.operations.exports.shapes import ExportOptions
+from headworks.historian.loads import cells
+from headworks.historian.loads.readings import Exports
+from headworks.historian.loads.shapes import ExportOptions
 from headworks.operations.topics.csv_import import CsvTable
 from headworks.tabular.columns import Column
 from headworks.tabular.layout import CsvOptions

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from headworks.history.files import day_files, external_sort
 from headworks.history.reports import readings
-from headworks.model.reports import MEASURE_KINDS
+from headworks.model.history.reports import MEASURE_KINDS
 from support.reports import (
     DAY,
     FOREVER,

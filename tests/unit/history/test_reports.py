@@ -7,13 +7,13 @@ from itertools import pairwise, product
 import pytest
 
 from headworks.connector_api.lists.device_lists import pack
-from headworks.devices.labels import TopicLabels
 from headworks.errors import Refused
+from headworks.historian.reports.ranges import ReportRequest, period_starts, requested_span
 from headworks.history.changes.edits import RowSelection, Update
 from headworks.history.reports import ledger
 from headworks.history.reports.counters import Counter, Reading
 from headworks.history.reports.periods import Calendar
-from headworks.operations.reports.ranges import ReportRequest, period_starts, requested_span
+from headworks.signals.labels import TopicLabels
 from support.reports import (
     BERLIN,
     DAY,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from headworks.connector_api.lists.device_lists import pack
-from headworks.devices.labels import TopicLabels
+from headworks.signals.labels import TopicLabels
 from support.reports import DAY, HOUR, MemoryCache, cells_of, local, measure, report_of
 
 START = local("2026-03-02")

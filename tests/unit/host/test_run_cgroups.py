@@ -15,9 +15,9 @@ from headworks.errors import Refused
 from headworks.host import port_owners
 from headworks.host.cgroups.delegation import choose_delegation, holder_name, holder_unit_file, slice_name
 from headworks.host.cgroups.run_group import usage_of, with_group_kill
-from headworks.model.resource_limits import CgroupUsage, ResourceLimits
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, Instance, Now, Run, State
+from headworks.model.supervision.resource_limits import CgroupUsage, ResourceLimits
 from headworks.operations.machine.systemd_service import unit_file
 from headworks.system.boot.messages import ended
 from headworks.system.requests.validate import check_config

@@ -14,7 +14,7 @@ from headworks.foundation.timeline import Moment
 from headworks.host.volumes.allocations import Allocator
 from headworks.host.volumes.contents import expire_files
 from headworks.host.volumes.local import LocalVolume
-from headworks.model.volumes import VolumeSpec
+from headworks.model.supervision.volumes import VolumeSpec
 
 
 @pytest.fixture

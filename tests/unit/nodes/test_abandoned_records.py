@@ -2,7 +2,7 @@
 
 import pytest
 
-from headworks.model.fleet import CheckIn, abandoned_records
+from headworks.model.cluster.fleet import CheckIn, abandoned_records
 
 
 @pytest.mark.parametrize(("backlog", "is_up", "is_unknown"), [(0, True, False), (None, True, True), (0, False, True)])

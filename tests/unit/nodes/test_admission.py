@@ -15,8 +15,8 @@ from headworks.nodes.identity import Identity, KeyFiles, save
 from headworks.nodes.invitation import VALID_S
 from headworks.store import Store, open_store
 from headworks.store.types import KeepAlive, Revoke
-from headworks.system.nodes.admission import INVITATIONS, Invited, NewNode, add_node, invite
-from headworks.system.nodes.members import NODES, Member, joining_key, node_key
+from headworks.system.cluster.admission import INVITATIONS, Invited, NewNode, add_node, invite
+from headworks.system.cluster.members import NODES, Member, joining_key, node_key
 
 ADDRESS = "127.0.0.1:7443"
 

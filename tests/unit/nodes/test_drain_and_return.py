@@ -13,15 +13,15 @@ import pytest
 
 from headworks.cli.commands.node import _until_empty
 from headworks.errors import Conflict
-from headworks.model.assignments import NodeReport
-from headworks.model.conditions import Condition, ConditionRegistry, Kind
-from headworks.model.fleet import CheckIn
+from headworks.model.cluster.assignments import NodeReport
+from headworks.model.cluster.fleet import CheckIn
+from headworks.model.health.conditions import Condition, ConditionRegistry, Kind
 from headworks.model.state import State
-from headworks.system.nodes.apps.leader import GRACE_S, Leader
-from headworks.system.nodes.fleet.check_ins import CheckIns
-from headworks.system.nodes.fleet.own_status import OwnStatus
-from headworks.system.nodes.members import Alive, Member, Seen
-from headworks.system.nodes.mirror import decode
+from headworks.system.cluster.apps.leader import GRACE_S, Leader
+from headworks.system.cluster.fleet.check_ins import CheckIns
+from headworks.system.cluster.fleet.own_status import OwnStatus
+from headworks.system.cluster.members import Alive, Member, Seen
+from headworks.system.cluster.mirror import decode
 from support.processes import alive, end_subreaper, started
 
 

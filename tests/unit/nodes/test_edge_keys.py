@@ -16,12 +16,12 @@ from headworks.core.cluster.edge_grants import grant_of
 from headworks.core.cluster.leader import Plan, decide
 from headworks.core.cluster.view import Cluster
 from headworks.errors import Denied, Refused
-from headworks.model.assignments import ClusterApp, ClusterRelease, NodeReport, PlacedUnit, Wanted
-from headworks.model.edge_access import EdgeGrant, ReleaseAccess, UnitAccess
-from headworks.model.placement import Needs, Node, NodeChoice
+from headworks.model.cluster.assignments import ClusterApp, ClusterRelease, NodeReport, PlacedUnit, Wanted
+from headworks.model.cluster.edge_access import EdgeGrant, ReleaseAccess, UnitAccess
+from headworks.model.cluster.placement import Needs, Node, NodeChoice
 from headworks.model.state import Now
-from headworks.system.nodes.edge.edge_keys import EdgeKeys
-from headworks.system.nodes.mirror import decode, encode
+from headworks.system.cluster.edge.edge_keys import EdgeKeys
+from headworks.system.cluster.mirror import decode, encode
 
 KEYS = EdgeKeys("box", EdgeGrant(apps=frozenset({"app"}), units=frozenset({"app/poll"})), "a".__eq__)
 UNITS = {

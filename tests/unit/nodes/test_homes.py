@@ -11,7 +11,7 @@ from headworks.client.find_home import check_platform, find_home, home_for_node,
 from headworks.errors import NotFound, Refused
 from headworks.nodes.former_membership import FormerMembership
 from headworks.nodes.identity import Identity, save
-from headworks.system.nodes.membership import Settings
+from headworks.system.cluster.membership import Settings
 
 
 def node(folder: Path, home: str, name: str, platform: str) -> Path:

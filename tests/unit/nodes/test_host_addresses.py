@@ -9,7 +9,7 @@ import pytest
 from headworks.model.specs import Publish
 from headworks.nodes.host_addresses import create_connection, looked_up
 from headworks.nodes.published import Neighbour
-from headworks.system.nodes.ports.published_ports import _with_number
+from headworks.system.cluster.ports.published_ports import _with_number
 from support.host_names import ALIVE, DEAD, NAME, two_addresses
 from support.ports import free_port
 

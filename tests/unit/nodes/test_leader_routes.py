@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from headworks.home import Layout
-from headworks.model.provisions import LeaderRoute, RouteMember
+from headworks.model.recipes.provisions import LeaderRoute, RouteMember
 from headworks.nodes.published import Ports, configuration
-from headworks.system.nodes.ports import leader_routes
-from headworks.system.nodes.ports.leader_routes import LeaderRoutes
-from headworks.system.nodes.ports.nginx_control import NginxControl
+from headworks.system.cluster.ports import leader_routes
+from headworks.system.cluster.ports.leader_routes import LeaderRoutes
+from headworks.system.cluster.ports.nginx_control import NginxControl
 from support.nginx import Greeter, module, nginx, running, three_ports
 from support.nodes import Authority
 from support.ports import free_port

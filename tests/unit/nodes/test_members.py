@@ -11,11 +11,11 @@ import msgspec
 import pytest
 
 from headworks.errors import Unavailable
-from headworks.model.name_claims import CHOICES, CLAIMS, Choice, WaitingCopy, copy_id
+from headworks.model.cluster.name_claims import CHOICES, CLAIMS, Choice, WaitingCopy, copy_id
 from headworks.nodes.identity import Identity
 from headworks.store import Store, open_store
-from headworks.system.nodes.edge.name_claim import NameClaim
-from headworks.system.nodes.members import ALIVE, NODES, Alive, Member, Members, node_key, update
+from headworks.system.cluster.edge.name_claim import NameClaim
+from headworks.system.cluster.members import ALIVE, NODES, Alive, Member, Members, node_key, update
 from support.waiting import TIMEOUT_S, until
 
 ALIVE_S = 2.0
@@ -100,8 +100,8 @@ def test_a_copied_home_does_not_displace_its_node(tmp_path: Path) -> None:
 
 
 def test_a_clone_waits_through_restarts_until_it_is_chosen(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("headworks.system.nodes.members.CHALLENGE_S", 0.5)
-    monkeypatch.setattr("headworks.system.nodes.edge.name_claim.POLL_S", 0.02)
+    monkeypatch.setattr("headworks.system.cluster.members.CHALLENGE_S", 0.5)
+    monkeypatch.setattr("headworks.system.cluster.edge.name_claim.POLL_S", 0.02)
 
     async def test() -> None:
         store = await open_store(tmp_path / "store")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from headworks.model.assignments import ClusterApp
+from headworks.model.cluster.assignments import ClusterApp
 from headworks.system.api.forwarding.all_nodes import unplaced_reason
 from headworks.system.api.forwarding.node_responses import Marks
 

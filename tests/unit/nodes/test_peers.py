@@ -16,9 +16,9 @@ import pytest
 
 from headworks.errors import Error, Unavailable
 from headworks.nodes.identity import Identity
-from headworks.system.nodes import peers as module
-from headworks.system.nodes.members import Alive, Member, Seen
-from headworks.system.nodes.peers import RESPONSE_TIMEOUT_S, PeerResponse, Peers, Question
+from headworks.system.cluster import peers as module
+from headworks.system.cluster.members import Alive, Member, Seen
+from headworks.system.cluster.peers import RESPONSE_TIMEOUT_S, PeerResponse, Peers, Question
 from support.host_names import NAME, two_addresses
 from support.nodes import Authority
 from support.waiting import TIMEOUT_S, wait_for_async

@@ -18,8 +18,8 @@ from headworks.nodes.calls import context_of
 from headworks.nodes.identity import host_and_port, server_name
 from headworks.nodes.nginx import BROWSERS, internal_address
 from headworks.nodes.published import Neighbour, Ports, configuration, incoming_sockets
-from headworks.system.nodes.ports import dead_peers
-from headworks.system.nodes.ports.nginx_control import NginxControl
+from headworks.system.cluster.ports import dead_peers
+from headworks.system.cluster.ports.nginx_control import NginxControl
 from support.nginx import Greeter, module, nginx, node, running, three_ports, tls_of
 from support.nodes import Authority
 from support.ports import free_port

@@ -15,12 +15,12 @@ from socketserver import TCPServer
 import pytest
 
 from headworks.home import Layout
-from headworks.model.conditions import ConditionRegistry
+from headworks.model.health.conditions import ConditionRegistry
 from headworks.model.specs import Publish
 from headworks.model.state import Instance, State, Status
 from headworks.nodes.published import Neighbour, Ports, configuration
-from headworks.system.nodes.ports.nginx_control import NginxControl
-from headworks.system.nodes.ports.published_ports import _is_ready, reachable, reporting_errors
+from headworks.system.cluster.ports.nginx_control import NginxControl
+from headworks.system.cluster.ports.published_ports import _is_ready, reachable, reporting_errors
 from support.nginx import module, nginx, node, three_ports
 from support.nodes import Authority
 from support.ports import free_port

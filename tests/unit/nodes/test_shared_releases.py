@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from headworks.model.assignments import PlacedUnit
-from headworks.model.placement import Needs, NodeChoice
-from headworks.model.releases import Release
+from headworks.model.cluster.assignments import PlacedUnit
+from headworks.model.cluster.placement import Needs, NodeChoice
+from headworks.model.releases.releases import Release
+from headworks.model.scheduling.triggers import After, Data, Every, File, StoreChange
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.triggers import After, Data, Every, File, StoreChange
-from headworks.system.nodes.apps.cluster_apps import problems
+from headworks.system.cluster.apps.cluster_apps import problems
 
 ANY, EACH, EDGE = NodeChoice(), NodeChoice(every=True), NodeChoice(names=("edge",))
 HOURLY, AFTER_DB = (Every(3600.0),), (After({"shop/db": "ready"}),)

@@ -13,22 +13,22 @@ from typing import Any
 import pytest
 
 from headworks.home import Layout
-from headworks.model.conditions import ConditionRegistry
+from headworks.model.cluster.placement import NodeChoice
 from headworks.model.events import Requested
-from headworks.model.placement import NodeChoice
+from headworks.model.health.conditions import ConditionRegistry
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.model.state import Instance, Run
-from headworks.model.triggers import Data
 from headworks.nodes import topic_location
 from headworks.nodes.identity import host_and_port
 from headworks.nodes.topic_location import TopicLocation
 from headworks.store import Store
-from headworks.system.nodes.members import Alive, Member, Seen
-from headworks.system.nodes.mirror import decode, encode
-from headworks.system.nodes.topics.cluster_topics import ClusterTopics, Named
+from headworks.system.cluster.members import Alive, Member, Seen
+from headworks.system.cluster.mirror import decode, encode
+from headworks.system.cluster.topics.cluster_topics import ClusterTopics, Named
 from headworks.system.processes.broker import Broker
-from headworks.system.triggers.streams_engine import StreamsEngine
+from headworks.system.scheduling.streams_engine import StreamsEngine
 from support.nodes import Authority
 from support.store import Engines, asynchronous
 from support.waiting import until, wait_for_async

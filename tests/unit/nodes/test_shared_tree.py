@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 
-from headworks.model.assignments import ClusterApp, ClusterRelease, NodeRollout, Wanted
+from headworks.model.cluster.assignments import ClusterApp, ClusterRelease, NodeRollout, Wanted
 from headworks.store import Delete, Put
-from headworks.system.nodes.apps.cluster_tree import WRITES_MAX, changes, release_entries
+from headworks.system.cluster.apps.cluster_tree import WRITES_MAX, changes, release_entries
 
 RELEASES = {
     1: ClusterRelease("1.0", "a", "first", {}, "archive shop-1.0.tgz"),

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.system.nodes.store.store_location import referenced_secrets, with_texts
+from headworks.system.cluster.store.store_location import referenced_secrets, with_texts
 
 
 @pytest.mark.parametrize("end", ["", "\n", "\r\n", "\n\n", "\n   \n"])

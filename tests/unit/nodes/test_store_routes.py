@@ -6,7 +6,7 @@ import pytest
 
 from headworks.model.specs import Publish
 from headworks.nodes.published import Neighbour
-from headworks.system.nodes.store.store_routes import Route, local_ports, renewed, to_other_machines, with_routes
+from headworks.system.cluster.store.store_routes import Route, local_ports, renewed, to_other_machines, with_routes
 
 ADDRESS = "postgresql://plant:${secret:store}@127.0.0.1:6432/headworks"
 AT_A, AT_B = Route(6432, "a", "10.0.0.1:443"), Route(6432, "b", "10.0.0.2:443")

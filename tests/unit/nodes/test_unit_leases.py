@@ -8,15 +8,15 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from headworks.core.cluster.own_assignment import KnownAssignment, refusal
-from headworks.model.assignments import AppAssignment, NodeAssignment
-from headworks.model.leases import TASKS
-from headworks.model.placement import NodeChoice
+from headworks.model.cluster.assignments import AppAssignment, NodeAssignment
+from headworks.model.cluster.leases import TASKS
+from headworks.model.cluster.placement import NodeChoice
+from headworks.model.scheduling.triggers import Every, OnStart
 from headworks.model.specs import UnitSpec
-from headworks.model.triggers import Every, OnStart
 from headworks.store import Put
 from headworks.store.types import Txn
-from headworks.system.nodes.leases.unit_leases import OLD_BOOT
-from headworks.system.nodes.members import ALIVE
+from headworks.system.cluster.leases.unit_leases import OLD_BOOT
+from headworks.system.cluster.members import ALIVE
 from support.simulated_nodes import Behaviour, SimulatedNode, SimulatedSystem, World, simulated_time, violations
 from support.store_memory import Memory
 

@@ -14,7 +14,7 @@ from headworks.host.output.files import directory_of, has_directory, instances, 
 from headworks.host.output.follower import READERS_OPEN, Follower
 from headworks.host.output.lines import Line, pack_lines
 from headworks.host.output.reader import LogQuery, read_logs
-from headworks.model.selection import Selector
+from headworks.model.supervision.selection import Selector
 from headworks.streams.log.journal import Journal
 from support.effort import calls_of, processor_s_of
 from support.waiting import wait_for

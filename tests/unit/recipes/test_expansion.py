@@ -13,9 +13,9 @@ from headworks.config import Checks, ConfigError, Loaded, plan
 from headworks.config.recipes import recipe
 from headworks.config.recipes.provisioning import provision
 from headworks.config.run_environment import RunFacts, expand_unit
-from headworks.model.provisions import ACCOUNT_NAME_MAX, Client
+from headworks.model.recipes.provisions import ACCOUNT_NAME_MAX, Client
 from headworks.system.runs.spawn_request import Installation, expand
-from headworks.system.stage_history import StageHistory, stage_home
+from headworks.system.stage.history import StageHistory, stage_home
 from support.config import loaded_from
 from support.ports import free_port
 

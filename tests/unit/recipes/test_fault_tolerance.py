@@ -7,8 +7,15 @@ from typing import get_args
 
 from msgspec.structs import replace
 
-from headworks.model.fault_tolerance import Dependency, Redundancy, SingleCopy, assess
-from headworks.model.replication import Definition, MemberReport, MemberState, ReplicaMember, health_of, unsafe_change
+from headworks.model.cluster.fault_tolerance import Dependency, Redundancy, SingleCopy, assess
+from headworks.model.cluster.replication import (
+    Definition,
+    MemberReport,
+    MemberState,
+    ReplicaMember,
+    health_of,
+    unsafe_change,
+)
 
 MEMBERS = tuple(ReplicaMember(number, node, {}) for number, node in enumerate("abc", 1))
 SERVICE = Definition("db", "id", MEMBERS, MEMBERS)

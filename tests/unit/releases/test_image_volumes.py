@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from headworks.config import load
 from headworks.host.containers.images import StoredImage
-from headworks.model.placement import NodeChoice
+from headworks.model.cluster.placement import NodeChoice
 from headworks.operations.images import check_unit
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from headworks.config.building.stages import with_wiring
 from headworks.core.releases.deployed_apps import with_deployed
-from headworks.model.provisions import REPLICATED, Binding, Client, Provision
+from headworks.model.recipes.provisions import REPLICATED, Binding, Client, Provision
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.model.state import State
 
 URL = "postgresql://app_<username>:<password>@{}/app_<namespace>?"

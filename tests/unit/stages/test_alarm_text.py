@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from headworks.model.alert_rules import RuleSpec
-from headworks.stage.rules.alarm_text import render_message
-from headworks.stage.rules.alert_rule import AlertRule
+from headworks.model.alarms.rules import RuleSpec
+from headworks.stage.alarms.alarm_text import render_message
+from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.streams.log.record_batch import Record
 
 

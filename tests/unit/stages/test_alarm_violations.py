@@ -11,11 +11,11 @@ from random import Random
 import msgspec
 import pytest
 
-from headworks.model.alert_rules import KeysToRetire, RuleSpec
+from headworks.model.alarms.rules import KeysToRetire, RuleSpec
 from headworks.records.sql.predicates import Predicate
-from headworks.stage.rules import alarm_reports, violations
-from headworks.stage.rules.alert_rule import AlertRule
-from headworks.stage.rules.subjects import Subject
+from headworks.stage.alarms import alarm_reports, violations
+from headworks.stage.alarms.alert_rule import AlertRule
+from headworks.stage.alarms.subjects import Subject
 from headworks.streams.log.record_batch import Record
 from support.config import loaded_from
 

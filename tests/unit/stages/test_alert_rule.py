@@ -7,9 +7,9 @@ import time
 
 import pytest
 
-from headworks.model.alert_rules import ALARMS_MAX, RuleSpec
+from headworks.model.alarms.rules import ALARMS_MAX, RuleSpec
 from headworks.records.truncation import truncate_marker
-from headworks.stage.rules.alert_rule import AlertRule
+from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.streams.log.record_batch import Record
 
 PUMPS = [f"pump-{number}" for number in range(20)]
@@ -161,7 +161,7 @@ def test_a_rule_classifies_filtered_late_and_failed_records():
 
 
 def test_the_timestamps_of_healthy_keys_are_bounded(monkeypatch):
-    monkeypatch.setattr("headworks.stage.rules.alert_rule.TIMED_KEYS_MAX", 5)
+    monkeypatch.setattr("headworks.stage.alarms.alert_rule.TIMED_KEYS_MAX", 5)
     watch = Watch(when="c > 90")
     for number in range(100):
         watch.send(str(number) * 500, c=1)

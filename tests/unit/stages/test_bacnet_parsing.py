@@ -12,7 +12,7 @@ from headworks.connector_api.lists.device_lists import unpack
 from headworks.connectors.bacnet.objects import ObjectId, parse_point
 from headworks.connectors.bacnet.runtime.messages import Property, Reference, Response, decode
 from headworks.connectors.bacnet.runtime.source import ReportedUnits
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from support.config import loaded_from
 
 # ReadPropertyMultiple for analog input 16: the value 72.3, and the flag `fault`

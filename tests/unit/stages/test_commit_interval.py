@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from headworks.connectors.mqtt.runtime.window import InflightWindow
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage import live_source
 from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, LiveSource
 from headworks.streams.log.record_batch import Record

@@ -18,13 +18,13 @@ from headworks.connector_api.registry import DECLARATIONS, EXTRAS, SOURCES, TARG
 from headworks.connector_api.versions import used_features
 from headworks.model.compatibility import UsedSetting
 from headworks.model.home_format import FORMATS
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from support.tidy import ROOT
 
 PACKAGES = [Path(str(module.__file__)).parent for module in DECLARATIONS]
 NEW_DECLARATION = """
 from headworks.connector_api.declaration import Connector, Option, Problem, Scheme, any_text, split_path
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 def parse(text, declared):
     path, options = split_path(text, declared, "`x7+file:`")

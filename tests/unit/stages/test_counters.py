@@ -10,7 +10,7 @@ import pytest
 
 from headworks.config.required_format import required_format
 from headworks.model.home_format import FORMATS
-from headworks.model.stages import StageSpec, StateSpec
+from headworks.model.stage.specs import StageSpec, StateSpec
 from headworks.records.sql.advice import split_advice
 from headworks.records.sql.statements import stage_query_problem
 from headworks.stage.assemble import transform_of

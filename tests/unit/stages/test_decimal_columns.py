@@ -9,7 +9,7 @@ import pytest
 
 from headworks.connectors.postgresql.runtime.values import DOUBLE, PostgresqlValues
 from headworks.connectors.sqlite.runtime.values import SqliteValues
-from headworks.model.field_types import FLOAT64, FieldType
+from headworks.model.records.field_types import FLOAT64, FieldType
 from headworks.stage.databases.column_values import Binding, Inexact, TableColumn
 
 DECIMAL, DIGITS = FieldType("decimal"), "0.032933265291584413"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from headworks.model.positions import Position
-from headworks.model.record_counts import RecordCounts
-from headworks.stage.rules.shared_commits import RuleCommits
+from headworks.model.stage.positions import Position
+from headworks.model.stage.record_counts import RecordCounts
+from headworks.stage.alarms.shared_commits import RuleCommits
 
 
 @pytest.fixture

@@ -9,14 +9,14 @@ from datetime import UTC
 import msgspec
 import pytest
 
-from headworks.model.alert_rules import RuleSpec
-from headworks.model.stages import StageSpec, StateSpec
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.stage.specs import StageSpec, StateSpec
 from headworks.records.event_order import ORDER_HEADER
+from headworks.stage.alarms.alert_rule import AlertRule
+from headworks.stage.alarms.late_runs import CHANGES_MAX, GRACE_S
+from headworks.stage.alarms.subjects import Subject
 from headworks.stage.assemble import transform_of
-from headworks.stage.devices.device_time import KeyOrder
-from headworks.stage.rules.alert_rule import AlertRule
-from headworks.stage.rules.late_runs import CHANGES_MAX, GRACE_S
-from headworks.stage.rules.subjects import Subject
+from headworks.stage.signals.device_time import KeyOrder
 from headworks.stage.transforms.fields import Interpreted
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.client.dead_letters import REDRIVEN

@@ -15,7 +15,7 @@ import yaml
 from headworks.connector_api.fields import parse_rule
 from headworks.connectors.http.runtime.json_bodies import FORM, records_in
 from headworks.errors import Refused
-from headworks.model.field_types import fits
+from headworks.model.records.field_types import fits
 from headworks.records.sql.window_query import WindowQuery
 from headworks.records.typed_records import declared_types, decode_fields
 from headworks.stage import notices

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from support.routes import source_at
 
 

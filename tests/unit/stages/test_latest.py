@@ -14,14 +14,14 @@ from headworks.config import load, validate
 from headworks.config.required_format import required_format
 from headworks.history.files.parquet_columns import Columns
 from headworks.history.files.row_records import records_of
-from headworks.model.alert_rules import RuleSpec
+from headworks.model.alarms.rules import RuleSpec
 from headworks.model.home_format import FORMATS
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.records.sql.latest import key_filter
 from headworks.records.sql.statements import stage_query_problem, state_references
 from headworks.records.truncation import truncate_marker
+from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.offline.runner import OfflineStage, Runner
-from headworks.stage.rules.alert_rule import AlertRule
 from headworks.stage.transforms import latest_values, reading_series
 from headworks.stage.transforms.latest_values import LatestValues
 from headworks.stage.transforms.state_store import Entries

@@ -7,7 +7,7 @@ import pytest
 from headworks.connector_api.registry import TARGETS, parse_address
 from headworks.connectors.http.runtime.influx import InfluxBodies, with_default_precision
 from headworks.errors import Refused
-from headworks.model.field_types import FLOAT64
+from headworks.model.records.field_types import FLOAT64
 from headworks.records.typed_records import types_header
 from headworks.stage.transforms.payloads import documents
 from headworks.streams.log.record_batch import Record

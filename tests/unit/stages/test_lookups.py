@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 
 from headworks.errors import Conflict, Unavailable
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.records.sql.statements import stage_query_problem
 from headworks.stage.assemble import transform_of
 from headworks.stage.transforms import lookup_sources, lookups

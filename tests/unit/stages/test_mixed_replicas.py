@@ -3,13 +3,13 @@
 import pytest
 
 from headworks.home import Layout
-from headworks.model.stages import QUERY_FACT
+from headworks.model.stage.specs import QUERY_FACT
 from headworks.records.captured_changes import CapturedChange, change_header
 from headworks.stage.capture.query_watch import QueryWatch
 from headworks.stage.run_context import Facts, current_run
 from headworks.streams.log.record_batch import Record
-from headworks.system import stage_memory
 from headworks.system.health.sources.mixed_replicas import replica_conditions
+from headworks.system.stage import memory as stage_memory
 from support.config import loaded_from
 
 PLATFORM = """platform: p

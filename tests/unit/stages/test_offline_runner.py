@@ -7,9 +7,9 @@ from contextlib import closing
 import pytest
 
 from headworks.errors import Refused
-from headworks.model.alert_rules import RuleSpec
+from headworks.model.alarms.rules import RuleSpec
 from headworks.model.specs import TopicSchema, TopicSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.records.sql.advice import split_advice
 from headworks.stage.offline.runner import OfflineStage, Runner
 from headworks.streams.log.record_batch import Record

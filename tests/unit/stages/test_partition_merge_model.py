@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import Batch
 from headworks.stage.kafka import partition_merge
 from headworks.stage.kafka.partition_merge import PartitionMerge

@@ -6,11 +6,11 @@ import pytest
 
 from headworks.config.reading.diagnostics import render
 from headworks.errors import Refused
-from headworks.operations.pipeline_tests.cases import parse_cases
-from headworks.operations.pipeline_tests.differences import differences
-from headworks.operations.pipeline_tests.execution import Execution
-from headworks.operations.pipeline_tests.recording import recorded_test, save_test
-from headworks.operations.pipeline_tests.working_copy import load_platform
+from headworks.operations.working_copy import load_platform
+from headworks.pipeline_tests.cases import parse_cases
+from headworks.pipeline_tests.differences import differences
+from headworks.pipeline_tests.execution import Execution
+from headworks.pipeline_tests.recording import recorded_test, save_test
 from headworks.streams.log.record_batch import Record
 
 PLATFORM = """

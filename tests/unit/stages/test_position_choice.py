@@ -10,15 +10,16 @@ from msgspec.structs import replace
 
 from headworks.connector_api.claims import Claim, Slot
 from headworks.errors import Refused
-from headworks.model.positions import Position
 from headworks.model.specs import UnitSpec
-from headworks.model.stage_home import StageHome
-from headworks.model.stages import StageSpec
+from headworks.model.stage.home import StageHome
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.positions.choice import Choice, choose, first_key
 from headworks.stage.positions.writer import Reach, Writer
 from headworks.streams import epochs
-from headworks.system import stage_history, stage_memory
 from headworks.system.requests.renamed_stages import check_renamed
+from headworks.system.stage import history as stage_history
+from headworks.system.stage import memory as stage_memory
 
 STORED = Claim("out", "sales", "id", "address", "location", platform="plant", machine="a", origin="a1", epoch="a2")
 SAME_HOME, OLDER_COPY, OTHER_HOME = ["a1", "a2", "a3"], ["a1", "c1"], ["b1"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from headworks.cli.commands.graph import edges, tree
 from headworks.cli.text import Display
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import StageSpec, units_of_group
+from headworks.model.stage.specs import StageSpec, units_of_group
 from headworks.stage.delivery import Progress
 from headworks.stage.interface import Backlog
 from headworks.stage.running import state

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from headworks.errors import Error, NotFound, Refused
-from headworks.model.alert_rules import RuleSpec
-from headworks.model.stages import StageSpec
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.operations.recompute.plan import plan_of
 from headworks.stage.recompute.ranges import keeps_time, round_down, round_up
 from headworks.stage.windowing.window_grid import DAY_MS, WindowGrid

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from headworks.model.record_counts import RecordCounts
-from headworks.model.stages import StageSpec
+from headworks.model.stage.record_counts import RecordCounts
+from headworks.model.stage.specs import StageSpec
 from headworks.records.sql.window_query import WindowQuery
 from headworks.stage.assemble import transform_of
 from headworks.stage.transforms.lookups import Lookups

@@ -12,7 +12,7 @@ import pytest
 
 from headworks.history.files import column_values, parquet_columns
 from headworks.history.files.parquet_columns import Columns
-from headworks.model.field_types import FieldType, coerce
+from headworks.model.records.field_types import FieldType, coerce
 from headworks.records import record_runs
 from headworks.records.record_runs import runs_of
 from headworks.records.sql import rows, window_query

@@ -6,7 +6,7 @@ import pytest
 
 from headworks.errors import Refused
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.system.requests.renamed_stages import check_renamed
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.databases.row_audit import Tally
 from headworks.stage.databases.row_gaps import GAPS_MAX, OLD_GAPS_MAX, OPEN_S, Anchor, Gap, IdCursor
 from headworks.stage.databases.table_reader import Row

@@ -7,15 +7,15 @@ from random import Random
 
 import pytest
 
-from headworks.model.alert_rules import RuleSpec
-from headworks.model.record_counts import RecordCounts
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.stage.record_counts import RecordCounts
 from headworks.records.truncation import truncate_marker
 from headworks.records.typed_records import TYPES_HEADER
-from headworks.stage.rules.alert_rule import AlertRule
-from headworks.stage.rules.decoded_batch import DecodedBatch
-from headworks.stage.rules.key_patterns import KeyPatterns
-from headworks.stage.rules.plain_limits import Extent
-from headworks.stage.rules.verdicts import Evaluator
+from headworks.stage.alarms.alert_rule import AlertRule
+from headworks.stage.alarms.decoded_batch import DecodedBatch
+from headworks.stage.alarms.key_patterns import KeyPatterns
+from headworks.stage.alarms.plain_limits import Extent
+from headworks.stage.alarms.verdicts import Evaluator
 from headworks.streams.log.record_batch import Record
 
 RULES = [
@@ -128,8 +128,8 @@ def similar_records(random, first):
 
 @pytest.mark.parametrize("settings", PLAIN_RULES, ids=str)
 def test_skipping_batches_changes_no_result(settings, monkeypatch):
-    monkeypatch.setattr("headworks.stage.rules.alert_rule.LISTED_S_MIN", 0.0)
-    monkeypatch.setattr("headworks.stage.rules.key_patterns.PART_FRACTION_MAX", 0.6)
+    monkeypatch.setattr("headworks.stage.alarms.alert_rule.LISTED_S_MIN", 0.0)
+    monkeypatch.setattr("headworks.stage.alarms.key_patterns.PART_FRACTION_MAX", 0.6)
     random, spec, patterns = Random(0), RuleSpec("rule", **settings), KeyPatterns()
     skipping, single = AlertRule(spec, "readings"), AlertRule(spec, "readings")
     skips = transitions = 0

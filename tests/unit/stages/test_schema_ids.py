@@ -2,7 +2,7 @@
 
 import pytest
 
-from headworks.model.wire_format import without_schema_id
+from headworks.model.records.wire_format import without_schema_id
 from headworks.records.record_fields import RecordFields, decoding_fault
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Record

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from headworks.model.field_types import BOOLEAN, INT64, FieldTypes
+from headworks.model.records.field_types import BOOLEAN, INT64, FieldTypes
 from headworks.records.sql.record_query import BATCH_RECORDS_MIN, RecordQuery
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Headers, Record

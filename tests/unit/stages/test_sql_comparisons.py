@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from headworks.model.alert_rules import RuleSpec
+from headworks.model.alarms.rules import RuleSpec
 from headworks.records.sql.comparisons import UNCONVERTED, Comparisons, StringColumns
 from headworks.records.sql.record_query import BATCH_RECORDS_MIN, RecordQuery
 from headworks.records.sql.syntax import Expression, with_operands

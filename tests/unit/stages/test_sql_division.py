@@ -12,9 +12,9 @@ import duckdb
 import pytest
 
 from headworks.config.required_format import settings_in_use
-from headworks.model.alert_rules import RuleSpec
+from headworks.model.alarms.rules import RuleSpec
 from headworks.model.specs import PlatformSpec, TopicSchema, TopicSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.records.conversion import RecordConverter
 from headworks.records.sql.advice import split_advice
 from headworks.records.sql.divisions import divides
@@ -22,9 +22,9 @@ from headworks.records.sql.lookups import LookupTables
 from headworks.records.sql.record_query import BATCH_RECORDS_MIN, RecordQuery
 from headworks.records.sql.statements import query_problem
 from headworks.records.sql.window_query import WindowQuery
+from headworks.stage.alarms.decoded_batch import DecodedBatch
+from headworks.stage.alarms.verdicts import VERDICTS, Evaluator
 from headworks.stage.assemble import transform_of
-from headworks.stage.rules.decoded_batch import DecodedBatch
-from headworks.stage.rules.verdicts import VERDICTS, Evaluator
 from headworks.streams.log.record_batch import Record
 
 DROPPED = "dropped a remainder"

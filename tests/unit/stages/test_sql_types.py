@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from headworks.model.field_types import BOOLEAN, FLOAT64, FieldType, fits
-from headworks.model.schema_types import schema_types
+from headworks.model.records.field_types import BOOLEAN, FLOAT64, FieldType, fits
+from headworks.model.records.schema_types import schema_types
 from headworks.model.specs import TopicSchema
 from headworks.records.conversion import RecordConverter
 from headworks.records.sql.record_query import RecordQuery

@@ -11,7 +11,7 @@ import pytest
 from headworks.config.building.host_checks import Checks
 from headworks.config.loading import load
 from headworks.errors import Refused
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.assemble import deliveries_of
 
 

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from headworks.model.stages import StageSpec, StateSpec
+from headworks.model.stage.specs import StageSpec, StateSpec
 from headworks.records.sql.statements import stage_query_problem, state_references
 from headworks.records.truncation import truncate_marker
 from headworks.stage.assemble import transform_of

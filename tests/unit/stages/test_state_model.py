@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.run_context import RunContext, current_run, run_context
 from headworks.stage.transforms.state_store import ENTRY_BYTES, Checkpoint, StateStore, remember_changelog
 from headworks.streams.client.interface import KafkaClient

@@ -9,14 +9,14 @@ from headworks.config.known_secrets import KnownSecrets
 from headworks.home import Layout
 from headworks.host.output.files import directory_of
 from headworks.host.output.lines import Line, pack_lines
-from headworks.model.conditions import ConditionRegistry
+from headworks.model.health.conditions import ConditionRegistry
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage import incidents
 from headworks.stage.run_context import PendingIncidents, current_run
 from headworks.streams.log.journal import Journal
 from headworks.system.health.sources.logged_incidents import LoggedIncidents
-from headworks.system.unit_data.stage_incidents import StageIncidents
+from headworks.system.stage.incidents import StageIncidents
 
 NAME = "main/copy"
 STAGE = UnitSpec("main", "copy", "service", ("x",), "/", stage=StageSpec("raw", ("good",)), incident_log="overflow")

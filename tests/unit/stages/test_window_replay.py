@@ -6,8 +6,8 @@ from collections import Counter
 import pytest
 
 from headworks.errors import Refused
-from headworks.model.positions import Position
-from headworks.model.stages import StageSpec
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.operations.topics.stage_replay import appending_targets
 from headworks.stage.interface import Batch
 from headworks.stage.kafka.fetch_buffer import read_until

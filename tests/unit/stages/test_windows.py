@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from headworks.errors import Refused
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.records.sql.window_query import WindowQuery
 from headworks.stage.interface import Batch
 from headworks.stage.windowing import window_buffer

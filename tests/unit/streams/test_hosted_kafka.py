@@ -13,7 +13,7 @@ from headworks.nodes.topic_location import HostedKafka, TopicLocation
 from headworks.streams.hosted.membership import listener_at
 from headworks.streams.hosted.metadata_log import EPOCHS_AHEAD, PARTITION, become_only_voter, broker_epoch
 from headworks.streams.log.record_batch import Record, fault, pack, read_header, seal
-from headworks.system.nodes.topics.hosted_topics import with_published
+from headworks.system.cluster.topics.hosted_topics import with_published
 
 
 def registration(offset: int, member: int) -> bytes:

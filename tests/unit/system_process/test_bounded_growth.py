@@ -17,7 +17,7 @@ from headworks.store import Put, open_store
 from headworks.system.boot.stop_settings import StopSettings
 from headworks.system.cleanup.housekeeping import LOG_BYTES_MAX, prune_packages, rotate_logs
 from headworks.system.loop.large_entries import Chunks
-from headworks.system.unit_data import reports
+from headworks.system.unit_data import unit_reports
 from support.platform import service
 from support.store import asynchronous
 from support.waiting import wait_for_async
@@ -62,12 +62,12 @@ def test_stop_settings_forget_a_run_whose_successor_starts_at_once() -> None:
 
 @asynchronous
 async def test_reports_do_not_pile_up_behind_a_slow_disk(tmp_path: Path) -> None:
-    reporter = reports.Reporter(tmp_path)  # its writer does not run
-    for number in range(2 * reports.WAITING_MAX):
-        reporter.add("main/report", [reports.Report(0.0, "exit", f"main/report#{number}", {}, str(number))])
-    await reporter.write("main/report", reports.Report(0.0, "own", "main/report#1", "text", "own"))
-    *_, last_exit, own = reports.read(reporter.path("main/report")).reports
-    assert (last_exit.id, own.id) == (str(reports.WAITING_MAX - 1), "own")
+    reporter = unit_reports.Reporter(tmp_path)  # its writer does not run
+    for number in range(2 * unit_reports.WAITING_MAX):
+        reporter.add("main/report", [unit_reports.Report(0.0, "exit", f"main/report#{number}", {}, str(number))])
+    await reporter.write("main/report", unit_reports.Report(0.0, "own", "main/report#1", "text", "own"))
+    *_, last_exit, own = unit_reports.read(reporter.path("main/report")).reports
+    assert (last_exit.id, own.id) == (str(unit_reports.WAITING_MAX - 1), "own")
 
 
 @asynchronous

@@ -9,7 +9,7 @@ from pathlib import Path
 from headworks.model.events import FilesChanged
 from headworks.model.specs import Watch
 from headworks.model.state import Now
-from headworks.system.triggers.changed_files import ChangedFiles
+from headworks.system.scheduling.changed_files import ChangedFiles
 
 
 class Looks:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from itertools import count
 
-from headworks.model.conditions import TEXT_CHARS_MAX, Condition, ConditionRegistry, Kind, merge_conditions
-from headworks.model.faults import faults_among, merge_faults
+from headworks.model.health.conditions import TEXT_CHARS_MAX, Condition, ConditionRegistry, Kind, merge_conditions
+from headworks.model.health.faults import faults_among, merge_faults
 
 NGINX = Condition("nginx", "nginx cannot start")
 CLOCK = Condition("clock:step", "the clock was set", kind=Kind.CLOCK)

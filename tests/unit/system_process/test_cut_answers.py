@@ -13,8 +13,8 @@ from starlette.requests import Request as Http
 from headworks.model.events import HistoryEvent
 from headworks.store import Store
 from headworks.system.api.data import store as store_api
-from headworks.system.journals import history as history_module
-from headworks.system.journals.history import Batch, History
+from headworks.system.journals import event_history as history_module
+from headworks.system.journals.event_history import Batch, History
 from support.store_memory import Memory
 
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from headworks.errors import Conflict, Denied, Error, Unavailable
+from headworks.system.cluster.exchange_loop import ExchangeLoop, Round, is_rejection
+from headworks.system.cluster.peers import PeerResponse, Question
 from headworks.system.loop.tasks import busy_workers
-from headworks.system.nodes.exchange_loop import ExchangeLoop, Round, is_rejection
-from headworks.system.nodes.peers import PeerResponse, Question
 from support.store import asynchronous
 from support.waiting import until
 

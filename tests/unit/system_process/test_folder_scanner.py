@@ -11,10 +11,10 @@ from typing import Any
 from headworks.core.scheduling.data_triggers import updated_input
 from headworks.host.folder_scanner import NAMES_PER_S, CompleteFile, FolderScanner
 from headworks.host.number_set import NumberSet
+from headworks.model.scheduling.trigger_input import InputItem, WatchedInput, mark
+from headworks.model.scheduling.triggers import File
 from headworks.model.state import Now, State, TriggerState
-from headworks.model.trigger_input import InputItem, WatchedInput, mark
-from headworks.model.triggers import File
-from headworks.system.triggers.new_files import STORED_MARKS_MAX, FolderWatch, clear, marks_directory
+from headworks.system.scheduling.new_files import STORED_MARKS_MAX, FolderWatch, clear, marks_directory
 
 
 def test_a_file_is_incomplete_while_its_writer_pauses_for_three_seconds(tmp_path: Path) -> None:

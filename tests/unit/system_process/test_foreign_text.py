@@ -17,14 +17,14 @@ from headworks.core.fold import fold
 from headworks.model import codec
 from headworks.model import events as e
 from headworks.model.escaping import encode_json, escape, unescape, with_valid_text
+from headworks.model.scheduling.trigger_input import InputItem, TriggerInput
+from headworks.model.scheduling.triggers import File
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, Now, Request, State
-from headworks.model.trigger_input import InputItem, TriggerInput
-from headworks.model.triggers import File
 from headworks.system.journals.boot_journal import BootJournal
 from headworks.system.loop.controller import Controller
 from headworks.system.runs.run_input import write_run_input
-from headworks.system.triggers.streams_engine import StreamsEngine
+from headworks.system.scheduling.streams_engine import StreamsEngine
 
 ODD = "a\udcf6\ud800\0\x1b"
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from headworks.model.scheduling.triggers import After, Data
 from headworks.model.specs import UnitSpec
-from headworks.model.triggers import After, Data
 from headworks.system.api.supervision.graph import NODES_MAX, Edge, configured, most_connected, near
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import StageSpec, TargetState
+from headworks.model.stage.specs import StageSpec, TargetState
 from headworks.model.state import State
 from headworks.system.api.streaming.group_readers import Reader, buffering_stages, describe_group
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import NotFound
-from headworks.model.health import HealthPart, HealthReport, HealthState
+from headworks.model.health.tree import HealthPart, HealthReport, HealthState
 from headworks.system.journals.health_history import HealthHistory
 
 BEGIN = 1_800_000_000.0

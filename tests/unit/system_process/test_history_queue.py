@@ -9,8 +9,8 @@ import pytest
 from headworks.errors import Unavailable
 from headworks.model.events import HistoryEvent
 from headworks.streams.log.journal import Journal
-from headworks.system.journals import history
-from headworks.system.journals.history import Batch, History, newest_entries
+from headworks.system.journals import event_history
+from headworks.system.journals.event_history import Batch, History, newest_entries
 
 
 def turn(number: int) -> Batch:
@@ -25,8 +25,8 @@ def test_turns_that_overflow_the_queue_are_counted_and_leave_the_store(
     def full(*_: object, **__: object) -> None:
         raise Unavailable("cannot write: no space")
 
-    monkeypatch.setattr(history, "TURNS_WAITING_MAX", 3)
-    monkeypatch.setattr(history, "log", messages.append)
+    monkeypatch.setattr(event_history, "TURNS_WAITING_MAX", 3)
+    monkeypatch.setattr(event_history, "log", messages.append)
     monkeypatch.setattr(Journal, "append", full)
     kept = History(tmp_path)
     for number in range(1, 10):

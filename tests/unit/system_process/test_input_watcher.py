@@ -10,12 +10,12 @@ import pytest
 
 from headworks.core.fold import fold
 from headworks.model.events import ConfigApplied, Event
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Now, State
-from headworks.model.triggers import Data
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
-from headworks.system.triggers import input_watcher
+from headworks.system.scheduling import input_watcher
 from support.waiting import wait_for_async
 
 UNITS = ("main/a", "main/b")

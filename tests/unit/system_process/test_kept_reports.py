@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from headworks.system.unit_data.reports import KEPT, Report, Reports, merged
+from headworks.system.unit_data.unit_reports import KEPT, Report, Reports, merged
 
 
 def test_reports_of_marked_runs_survive_all_rings() -> None:

@@ -19,11 +19,11 @@ from headworks.errors import Corrupt
 from headworks.home import Layout
 from headworks.model.events import HistoryEvent
 from headworks.model.keys import OUTBOX, PLATFORM_KEY, instance_key, request_key, trigger_state_key
+from headworks.model.scheduling.trigger_input import InputItem, TriggerInput, WatchedInput
 from headworks.model.specs import PlatformSpec, TopicSchema, TopicSpec
 from headworks.model.state import Instance, Request, Start, State, TriggerState
-from headworks.model.trigger_input import InputItem, TriggerInput, WatchedInput
 from headworks.store import Store, open_store
-from headworks.system.journals.history import History
+from headworks.system.journals.event_history import History
 from headworks.system.loop.state_store import StateStore
 from headworks.system.loop.tasks import start_task
 from headworks.system.startup import store_repair

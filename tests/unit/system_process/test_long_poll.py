@@ -14,7 +14,7 @@ from starlette.requests import Request as Http
 
 from headworks.errors import NotFound
 from headworks.system.api.long_poll import long_poll
-from headworks.system.journals.history import History
+from headworks.system.journals.event_history import History
 from headworks.system.serving import serve
 
 LONG_S = 300

@@ -12,11 +12,11 @@ import pytest
 
 from headworks.core.scheduling import data_triggers
 from headworks.host import folder_scanner
+from headworks.model.scheduling.trigger_input import MovedMarks, WatchedInput
+from headworks.model.scheduling.triggers import File
 from headworks.model.state import Now
-from headworks.model.trigger_input import MovedMarks, WatchedInput
-from headworks.model.triggers import File
-from headworks.system.triggers import new_files
-from headworks.system.triggers.new_files import FolderWatch, marks_directory
+from headworks.system.scheduling import new_files
+from headworks.system.scheduling.new_files import FolderWatch, marks_directory
 
 MANY = 3_000
 ENTRY_BYTES_MAX = 100_000  # the store's limit is 262,144

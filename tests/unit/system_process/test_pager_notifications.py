@@ -10,12 +10,12 @@ import pytest
 
 from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
-from headworks.model.alerts import Alert, Problem
-from headworks.model.notifications import Notice
+from headworks.model.alarms.alerts import Alert, Problem
+from headworks.model.alarms.notifications import Notice
 from headworks.notifications.delivery import Undelivered
 from headworks.notifications.destinations import WebDestination, parse_destination
 from headworks.notifications.pagers import PagerDestination
-from headworks.system.notifications.sender import Sender
+from headworks.system.alarms.sender import Sender
 from support.receivers import http_server
 
 

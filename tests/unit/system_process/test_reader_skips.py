@@ -7,10 +7,10 @@ import asyncio
 import pytest
 
 from headworks.home import Layout
-from headworks.model.conditions import ConditionRegistry
+from headworks.model.health.conditions import ConditionRegistry
 from headworks.system.processes.reader_skips import GroupPartition, Limits, Position, SkipDetector
 from headworks.system.processes.reader_watch import REMOTE_S
-from headworks.system.unit_data.stage_incidents import INCIDENTS_MAX, StageIncident, StageIncidents
+from headworks.system.stage.incidents import INCIDENTS_MAX, StageIncident, StageIncidents
 
 READER = GroupPartition("main.report", "id", "orders", 0)
 UNIT = "main/report"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from headworks.errors import Refused
-from headworks.system.api.data.given_values import parse_named, salvage_readings
+from headworks.system.api.signals.given_values import parse_named, salvage_readings
 from headworks.values import Reading
 
 KINDS = "values must be numbers, strings, true, false or null"

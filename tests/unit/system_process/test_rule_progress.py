@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from itertools import permutations
 
-from headworks.model.alert_rules import RuleProgress
-from headworks.model.record_counts import RecordCounts
-from headworks.model.stages import TargetState
-from headworks.system.unit_data.rule_progress import SharedProgress
+from headworks.model.alarms.rules import RuleProgress
+from headworks.model.stage.record_counts import RecordCounts
+from headworks.model.stage.specs import TargetState
+from headworks.system.alarms.rule_progress import SharedProgress
 
 
 def own_report(received, evaluated_s):

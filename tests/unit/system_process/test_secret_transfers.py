@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import Conflict
-from headworks.model.secrets import SecretVersion
+from headworks.model.access.secrets import SecretVersion
 from headworks.system.assemble import assemble
 from headworks.system.secrets.distribution import SecretDistribution, SecretTransfer
 from support.store import asynchronous

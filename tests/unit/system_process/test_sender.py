@@ -7,15 +7,15 @@ import os
 import pytest
 
 from headworks.foundation.redact import Redactor
-from headworks.model.alerts import Alert, Problem
-from headworks.model.notifications import Notice
+from headworks.model.alarms.alerts import Alert, Problem
+from headworks.model.alarms.notifications import Notice
 from headworks.model.specs import AlertSettings
 from headworks.notifications.chat_text import inert
 from headworks.notifications.delivery import Undelivered
 from headworks.notifications.destinations import recipient_name
 from headworks.notifications.webhook import FORMATS
-from headworks.system.notifications import sender
-from headworks.system.notifications.notifier import recipient_in_episode
+from headworks.system.alarms import sender
+from headworks.system.alarms.notifier import recipient_in_episode
 from support.receivers import http_server
 
 LINK = "https://plant.example/#/alerts/rule%3Ahot%3Apump%25201%40box"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from headworks.model.alert_rules import RuleSpec
-from headworks.model.stages import TargetState
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.stage.specs import TargetState
 from headworks.model.state import Now, State
 from headworks.system.health.sources.stages import StageConditions
 from support.config import loaded_from

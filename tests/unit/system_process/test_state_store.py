@@ -14,8 +14,8 @@ import pytest
 from starlette.requests import Request as Http
 
 from headworks.core.turn import Turn
-from headworks.model.conditions import ConditionRegistry
 from headworks.model.events import HistoryEvent, RecordsArchived
+from headworks.model.health.conditions import ConditionRegistry
 from headworks.model.keys import OUTBOX, instance_key, request_key
 from headworks.model.state import Instance, Request, State
 from headworks.store import Store
@@ -23,12 +23,12 @@ from headworks.store.errors import DiskFull
 from headworks.streams.log.journal import Journal, Keep
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record
-from headworks.system.api.history import archives
-from headworks.system.api.history.archives import Archives, archive
+from headworks.system.api.events import archives
+from headworks.system.api.events.archives import Archives, archive
 from headworks.system.api.supervision.requests import _old
 from headworks.system.changes.recorder import ChangeRecorder
-from headworks.system.journals import history as history_module
-from headworks.system.journals.history import Batch, History, HistoryEntry
+from headworks.system.journals import event_history as history_module
+from headworks.system.journals.event_history import Batch, History, HistoryEntry
 from headworks.system.journals.process_folders import move_segments
 from headworks.system.loop.state_store import StateStore
 from headworks.system.loop.tasks import start_task

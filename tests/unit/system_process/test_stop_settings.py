@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from headworks.core.turn import step
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, Stop, UnitSpec
 from headworks.model.state import Now, State
-from headworks.model.triggers import OnStart
 from headworks.system.boot.stop_settings import StopSettings
 
 RUNS = [f"main/web.{number}#1" for number in (1, 2, 3)]

@@ -6,11 +6,11 @@ import asyncio
 
 from headworks.model.events import EntryChanged, Event, PrefixWatched
 from headworks.model.keys import PLATFORM_KEY
+from headworks.model.scheduling.triggers import StoreChange
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import State, TriggerState
-from headworks.model.triggers import StoreChange
 from headworks.store import Store
-from headworks.system.triggers.store_changes import StoreWatcher
+from headworks.system.scheduling.store_changes import StoreWatcher
 from support.store_memory import Memory
 from support.waiting import wait_for_async
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from headworks.model.scheduling.triggers import Cron
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import State
-from headworks.model.triggers import Cron
-from headworks.system.triggers.time_zone_updates import watch_rules
+from headworks.system.scheduling.time_zone_updates import watch_rules
 from support.waiting import wait_for_async
 
 

@@ -15,10 +15,10 @@ from headworks.core.scheduling.data_triggers import updated_input
 from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.model.events import DataArrived
+from headworks.model.scheduling.trigger_input import INPUT_ITEMS_MAX, InputItem, TriggerInput, WatchedInput
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import TopicSchema, TopicSpec
 from headworks.model.state import Now
-from headworks.model.trigger_input import INPUT_ITEMS_MAX, InputItem, TriggerInput, WatchedInput
-from headworks.model.triggers import Data
 from headworks.streams.log.journal import Journal
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
@@ -26,9 +26,9 @@ from headworks.streams.log.recovery import redo_replay
 from headworks.streams.log.recovery.inventory import POINT_NAME
 from headworks.streams.log.recovery.recovery_point import decode_point
 from headworks.system.runs.run_input import remove_run_input, write_run_input
-from headworks.system.triggers.streams_engine import StreamsEngine
-from headworks.system.triggers.topic_records import TopicWatch, reread
-from headworks.system.triggers.topic_source import next_offset
+from headworks.system.scheduling.streams_engine import StreamsEngine
+from headworks.system.scheduling.topic_records import TopicWatch, reread
+from headworks.system.scheduling.topic_source import next_offset
 from support.log_batches import sent_by
 from support.waiting import wait_for
 

@@ -9,9 +9,9 @@ import pytest
 
 from headworks.core.turn import step
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import After, Cron, Every, OnStart, StoreChange
 from headworks.model.specs import PlatformSpec, Ready, Restart, Stop, UnitSpec
 from headworks.model.state import Exit, Now, Request, State, Status
-from headworks.model.triggers import After, Cron, Every, OnStart, StoreChange
 from headworks.system.api.monitoring import metrics, platform
 from headworks.system.api.supervision.units import list_units
 from headworks.system.boot import messages

@@ -9,7 +9,7 @@ import pytest
 from headworks.console.changes import KnownUnit
 from headworks.console.shown_rows import RowsQuery, ShownRows
 from headworks.errors import Refused
-from headworks.model.unit_list import ListedUnit, UnitQuery, UnitShape, select
+from headworks.model.supervision.unit_list import ListedUnit, UnitQuery, UnitShape, select
 
 
 def unit(name: str, found: str = "ready", **more: Any) -> UnitShape:

@@ -9,9 +9,9 @@ import pytest
 
 from headworks.core.fold import fold
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import Cron, Every, Hours, Manual, Trigger
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Now, Request, State
-from headworks.model.triggers import Cron, Every, Hours, Manual, Trigger
 from headworks.schedules.calendar import Blackout, DayRule, Window, dates, weekdays
 from headworks.schedules.clock_change import ClockChange
 from headworks.system.views.upcoming import Range, next_of_each, upcoming

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from headworks.core.turn import step
 from headworks.errors import Refused
 from headworks.model import events as e
+from headworks.model.scheduling.triggers import After, Cron, Every, OnStart, StoreChange
 from headworks.model.specs import PlatformSpec, Probe, Ready, Restart, Stop, UnitSpec
 from headworks.model.state import Now, State
-from headworks.model.triggers import After, Cron, Every, OnStart, StoreChange
 from headworks.system.requests import validate
 
 NOW = Now(1000.0, 1000.0)

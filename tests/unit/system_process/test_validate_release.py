@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from headworks.core.releases.deployed_apps import repaired
 from headworks.errors import Error
-from headworks.model.releases import Deployment, Release, Rollout
+from headworks.model.releases.releases import Deployment, Release, Rollout
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
 from headworks.model.state import Now, State
 from headworks.system.requests.validate_release import check_transition, named

@@ -17,11 +17,11 @@ from headworks.host.boot_process import install_boot
 from headworks.host.platform_versions import Version, Versions, changed, create, needed, prove, switch
 from headworks.model.events import ConfigApplied, Requested
 from headworks.model.home_format import FORMAT, FORMATS
-from headworks.model.provisions import Binding, Client
-from headworks.model.releases import Upgrade
-from headworks.model.resource_limits import ResourceLimits
+from headworks.model.recipes.provisions import Binding, Client
+from headworks.model.releases.releases import Upgrade
 from headworks.model.specs import PlatformSpec, Probe, UnitSpec
 from headworks.model.state import Request
+from headworks.model.supervision.resource_limits import ResourceLimits
 from headworks.store.sqlite.backup import format_of
 from headworks.streams.log.recovery.redo_replay import suspend
 from headworks.system.api.supervision.requests import committed

@@ -12,7 +12,7 @@ from headworks.config import Checks, load
 from headworks.config.building.schema_evolution import incompatible_changes
 from headworks.config.reading.diagnostics import ConfigError
 from headworks.errors import Refused
-from headworks.model.record_schema import RecordSchema, as_draft_7, schema_fault
+from headworks.model.records.record_schema import RecordSchema, as_draft_7, schema_fault
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.topic_settings import settings_of
 from headworks.streams.log.validation import validate

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from headworks.model.record_schema import record_schema
+from headworks.model.records.record_schema import record_schema
 from headworks.records.record_fields import RecordFields
 from headworks.records.sql.record_query import RecordQuery
 from headworks.streams.log.record_batch import Record

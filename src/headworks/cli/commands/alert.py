@@ -77,7 +77,7 @@ def ls(cli: CliContext, is_all: bool) -> None:
     A problem becomes an alert after the delay in `alerts: {after: …}`, or immediately if a unit has failed and will not
     be retried. Units that wait for a failed dependency do not raise separate alerts.
     """
-    from headworks.cli.alert_list import view
+    from headworks.cli.alarms.alert_list import view
 
     cli.show(
         cli.client().fetch(Alerts, "GET", "/v1/alerts", all=int(is_all)),
@@ -99,7 +99,7 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
     NAME is a unit, a failed device or an ID, as listed by `hw alert ls`. Reminders stop, and other users see who
     acknowledged the alert. A pattern with `*`, such as 'rule:hot:*', acknowledges every matching alert.
     """
-    from headworks.cli.alert_list import lines_of
+    from headworks.cli.alarms.alert_list import lines_of
 
     body = {"note": note, "release": release}
     if "*" in name:
@@ -110,8 +110,8 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
 
 
 def _acknowledge_matching(cli: CliContext, pattern: str, body: dict[str, Any]) -> None:
-    from headworks.cli.alert_list import acknowledged_view
-    from headworks.model.alert_controls import matches_alert
+    from headworks.cli.alarms.alert_list import acknowledged_view
+    from headworks.model.alarms.controls import matches_alert
 
     current = cli.client().fetch(Alerts, "GET", "/v1/alerts", all=1)
     listed = current["alerts"] + ([] if body["release"] else current.get("ended", []))
@@ -140,7 +140,7 @@ def silence(
     PATTERN matches a device ('pump-*'), a unit or the ID of an alert ('rule:hot:*'), on all nodes. Silenced alerts stay
     listed, and are sent again if they are still open at the end. With --label, PATTERN is optional.
     """
-    from headworks.cli.alert_list import silence_view
+    from headworks.cli.alarms.alert_list import silence_view
     from headworks.operations.times import ahead, seconds_of
 
     if not (pattern or labels):
@@ -161,7 +161,7 @@ def silence(
 @click.pass_obj
 def silences(cli: CliContext) -> None:
     """List active and planned silences."""
-    from headworks.cli.alert_list import silences_view
+    from headworks.cli.alarms.alert_list import silences_view
 
     response = cli.client().fetch(Silences, "GET", "/v1/silences")
     cli.show(response, silences_view, lambda response: [entry["id"] for entry in response["silences"]])
@@ -177,7 +177,7 @@ def unsilence(cli: CliContext, name: str) -> None:
 
     NAME is its ID or pattern, as listed by `hw alert silences`.
     """
-    from headworks.cli.alert_list import silence_view
+    from headworks.cli.alarms.alert_list import silence_view
 
     listed = cli.client().fetch(Silences, "GET", "/v1/silences")["silences"]
     ids = [entry["id"] for entry in listed if name in (entry["id"], entry["pattern"])]
@@ -218,7 +218,7 @@ def history(
 
     Each violation of a rule is an episode. PATTERN selects devices, units or IDs, as for `hw alert silence`.
     """
-    from headworks.cli.alert_list import PRUNED, history_view, print_history_csv
+    from headworks.cli.alarms.alert_list import PRUNED, history_view, print_history_csv
     from headworks.operations.times import instant
 
     period = {name: max(0.0, instant(text, time.time())) for name, text in (("since", since), ("until", until)) if text}
@@ -245,7 +245,7 @@ def show(cli: CliContext, episode: str) -> None:
 
     EPISODE is an ID from `hw alert history`.
     """
-    from headworks.cli.episode_view import episode_view
+    from headworks.cli.alarms.episode_view import episode_view
 
     cli.show(cli.client().fetch(OneEpisode, "GET", _episode_path(episode)), episode_view, lambda _: [episode])
 
@@ -261,7 +261,7 @@ def add_note(cli: CliContext, episode: str, text: str) -> None:
 
     EPISODE is an ID from `hw alert history`.
     """
-    from headworks.cli.episode_view import episode_view
+    from headworks.cli.alarms.episode_view import episode_view
 
     response = cli.client().fetch(OneEpisode, "POST", f"{_episode_path(episode)}/notes", {"note": text})
     cli.show(response, episode_view, lambda _: [episode])
@@ -286,7 +286,7 @@ def retire(cli: CliContext, key: str, note: str) -> None:
     KEY is the key of its records, or the value of a rule's `by`. Its alerts are resolved, and its data stays in topics
     and tables. The device returns with its next record.
     """
-    from headworks.cli.alert_list import retired_view
+    from headworks.cli.alarms.alert_list import retired_view
 
     response = cli.client().fetch(RetiredDevice, "POST", "/v1/retirements", {"key": key, "note": note})
     cli.show(response, retired_view, lambda response: [response["key"]])
@@ -335,8 +335,8 @@ def _test_view(response: NotificationTest, display: Display) -> list[str]:
 def mail(cli: CliContext, /, to: tuple[str, ...], server: str, sender: str | None, **options: Any) -> None:
     """Send an alert by email."""
     from headworks.notifications.mail import Mail
-    from headworks.operations.alerts.mail_progress import send_mail
-    from headworks.operations.alerts.options import parse_server
+    from headworks.operations.alarms.mail_progress import send_mail
+    from headworks.operations.alarms.options import parse_server
 
     relay = parse_server(server, **{name: options[name] for name in ("starttls", "tls", "user", "password_file")})
     message, records = _input(cli, is_test=options["is_test"])
@@ -369,7 +369,7 @@ def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **options
     from headworks.notifications.delivery import deliver
     from headworks.notifications.destinations import format_for
     from headworks.notifications.webhook import Webhook
-    from headworks.operations.alerts.options import read_headers, read_url
+    from headworks.operations.alarms.options import read_headers, read_url
 
     url, headers = read_url(url, url_file), read_headers(options["headers"], options["header_file"])
     message, _ = _input(cli, is_test=options["is_test"])
@@ -390,7 +390,7 @@ def _outbound(cli: CliContext) -> Outbound:
 
 
 def _input(cli: CliContext, *, is_test: bool) -> tuple[Alert, list[Record]]:
-    from headworks.operations.alerts.task_input import build_alert, read_records, sample_alert
+    from headworks.operations.alarms.task_input import build_alert, read_records, sample_alert
 
     if not is_test:
         records = read_records()

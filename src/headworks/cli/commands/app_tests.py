@@ -24,7 +24,7 @@ from headworks.client.responses import Apps
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
 from headworks.foundation.sizes import pluralize
-from headworks.model.releases import source_label
+from headworks.model.releases.releases import source_label
 from headworks.portability import require_linux
 
 if TYPE_CHECKING:
@@ -73,8 +73,8 @@ def test(
     from headworks.cli.topics.pipeline_tests import run_pipeline_tests, verdict_lines
     from headworks.config.deployed_app import APP_FILES
     from headworks.config.reading.locate import FILE_NAMES, file_in
-    from headworks.operations.pipeline_tests.discovery import files_in, is_test_file
-    from headworks.operations.pipeline_tests.working_copy import has_app
+    from headworks.operations.working_copy import has_app
+    from headworks.pipeline_tests.discovery import files_in, is_test_file
 
     path = Path(source or ".")
     is_yaml = is_test_file(path) or path.name in (*FILE_NAMES, *APP_FILES)
@@ -138,8 +138,8 @@ def _test_offline(
     cli: CliContext, directory: Path, units: tuple[str, ...], layers: tuple[str, ...], timeout_s: float | None
 ) -> Answer:
     from headworks.operations.listener import Listener
-    from headworks.operations.pipeline_tests.working_copy import offline_context
     from headworks.operations.releases.preparation import Source, run_tests
+    from headworks.operations.working_copy import offline_context
 
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     source = Source(directory, os.path.normpath(directory), deadline=deadline)

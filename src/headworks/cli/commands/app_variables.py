@@ -11,7 +11,7 @@ from headworks.cli.options import output_options
 from headworks.errors import NotFound
 from headworks.foundation.control_characters import strip_controls
 from headworks.model.limits import NAME
-from headworks.model.releases import OF_FILES, OF_PLATFORM
+from headworks.model.releases.releases import OF_FILES, OF_PLATFORM
 from headworks.operations.listener import Listener
 
 

@@ -36,7 +36,7 @@ from headworks.home import Layout
 from headworks.host.platform_versions import history as platform_history
 from headworks.host.platform_versions import note, versions_of
 from headworks.model.limits import NAME
-from headworks.model.releases import OF_PLATFORM, source_label
+from headworks.model.releases.releases import OF_PLATFORM, source_label
 from headworks.names import short_names, without_app
 from headworks.operations.times import clock
 

@@ -23,7 +23,7 @@ from headworks.client import Answer
 from headworks.client.change_origin import note_revision
 from headworks.errors import NotFound
 from headworks.model.limits import NAME
-from headworks.model.releases import OF_FILES, OF_PLATFORM
+from headworks.model.releases.releases import OF_FILES, OF_PLATFORM
 from headworks.native.files import replace_file
 from headworks.operations.listener import Listener
 

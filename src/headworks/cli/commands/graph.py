@@ -15,7 +15,7 @@ from headworks.cli.text import Display
 from headworks.client import Answer
 from headworks.client.responses import Config
 from headworks.connector_api.registry import shown_address
-from headworks.model.stages import without_topic_options
+from headworks.model.stage.specs import without_topic_options
 from headworks.names import short
 
 EDGE_PREFIXES = {"after": "after ", "feeds": "through "}  # prefixes of edge labels

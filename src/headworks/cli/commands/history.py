@@ -141,7 +141,7 @@ def _follow_nodes(client: Client, answer: Events, query: dict[str, Any]) -> Iter
 
 def _check_kind(kind: str) -> None:
     from headworks.config.reading.suggestions import did_you_mean
-    from headworks.model.history_kinds import HISTORY_KINDS
+    from headworks.model.event_kinds import HISTORY_KINDS
 
     if kind not in HISTORY_KINDS:
         raise Refused(f"cannot filter events: unknown kind {kind}", hint=did_you_mean(kind, HISTORY_KINDS))

@@ -32,7 +32,7 @@ from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import json_text, strip_controls
 from headworks.host.output.levels import LEVELS, LevelPattern
-from headworks.model.selection import Selector
+from headworks.model.supervision.selection import Selector
 from headworks.names import (
     EVERY,
     Names,

@@ -1,6 +1,6 @@
 """`hw node`: manages the nodes of a cluster.
 
-Nodes are defined in `headworks/nodes/`. `system/nodes/membership.py` handles the requests.
+Nodes are defined in `headworks/nodes/`. `system/cluster/membership.py` handles the requests.
 """
 
 from __future__ import annotations

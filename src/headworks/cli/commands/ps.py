@@ -16,7 +16,7 @@ from headworks.client.responses import ExitShape, Units, UnitShape
 from headworks.errors import Error
 from headworks.foundation.durations import span
 from headworks.foundation.sizes import pluralize, size
-from headworks.model.selection import Selector
+from headworks.model.supervision.selection import Selector
 from headworks.names import resolve_all, short, unit_of
 from headworks.operations.times import clock
 

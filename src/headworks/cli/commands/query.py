@@ -1,4 +1,4 @@
-"""`hw query`. Implemented in `operations/query/`."""
+"""`hw query`. Implemented in `historian/queries/`."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     require_query_extra(cli, "run the query")
     run_in_resident(cli)
     from headworks.cli import query_output
+    from headworks.historian.queries import engine, scan, tables
     from headworks.operations.platform_zone import zone_of
-    from headworks.operations.query import engine, scan, tables
 
     now, period = time.time(), scan.ALL_TIME
     zone = zone_of(cli.client())

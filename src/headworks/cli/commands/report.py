@@ -1,4 +1,4 @@
-"""`hw report`. Implemented in `operations/reports/`."""
+"""`hw report`. Implemented in `historian/reports/`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from headworks.operations.listener import ThrottledProgress
 from headworks.roles import check_topic
 
 if TYPE_CHECKING:  # it needs an extra
-    from headworks.operations.reports.running import ComputedReport
+    from headworks.historian.reports.running import ComputedReport
 
 FILE_FORMATS = ("csv", "json", "xlsx")
 
@@ -61,8 +61,8 @@ def report(cli: CliContext, /, name: str | None, **choice: Any) -> None:
     file_format = _file_format(cli, choice)
     require_query_extra(cli, "compute the report")
     run_in_resident(cli)
+    from headworks.historian.reports import documents, mailing, ranges, running
     from headworks.native.programs import lower_priority
-    from headworks.operations.reports import documents, mailing, ranges, running
 
     declared = report_named(applied_spec(cli.client()), name)
     if cli.is_restricted:
@@ -107,9 +107,9 @@ def _scheduled_time() -> float | None:
 def _deliver(
     cli: CliContext, computed: ComputedReport, file_format: str, choice: dict[str, Any], progress: ThrottledProgress
 ) -> None:
-    from headworks.operations.reports.documents import BYTE_ORDER_MARK, file_content
-    from headworks.operations.reports.mailing import send_report
-    from headworks.operations.reports.running import finished
+    from headworks.historian.reports.documents import BYTE_ORDER_MARK, file_content
+    from headworks.historian.reports.mailing import send_report
+    from headworks.historian.reports.running import finished
 
     content = finished(file_content(computed, file_format), progress) if file_format else b""
     if path := choice["file"]:
@@ -129,7 +129,7 @@ def _deliver(
 
 
 def _table_lines(computed: ComputedReport) -> Iterator[str]:
-    from headworks.operations.reports.display import LEGEND, TextTable, heading
+    from headworks.historian.reports.display import LEGEND, TextTable, heading
 
     table = TextTable(computed.result.cells, computed.calendar)
     is_numeric = [column.type in ("number", "coverage") for column in table.columns]

@@ -28,7 +28,7 @@ from headworks.client import Client
 from headworks.client.responses import Next
 from headworks.errors import Error, NotFound, Refused
 from headworks.foundation.durations import span
-from headworks.model.selection import Selector
+from headworks.model.supervision.selection import Selector
 from headworks.names import short, unit_of
 from headworks.operations.drift import refuse_first_version
 from headworks.operations.times import ahead, clock, end, instant, is_time, last_moment

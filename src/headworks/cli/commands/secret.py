@@ -26,10 +26,10 @@ from headworks.config.secret_input import INPUT_BYTES_MAX, parse_secrets
 from headworks.errors import Denied, Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.home import Layout
-from headworks.model import secrets
+from headworks.model.access import secrets
+from headworks.model.access.secrets import RESTART_PHASES, next_version, status_of
 from headworks.model.limits import NODE_NAME
 from headworks.model.offsite import TASK
-from headworks.model.secrets import RESTART_PHASES, next_version, status_of
 from headworks.names import EVERY
 from headworks.native.private_directories import make_private_directory
 from headworks.operations.applied_files import note_states

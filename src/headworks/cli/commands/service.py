@@ -181,7 +181,7 @@ def rm(cli: CliContext, name: str, old: bool, yes: bool) -> None:
     and deleted on all nodes.
     """
     from headworks.host.volumes.local import LocalVolume
-    from headworks.model.volumes import DATA_SUFFIX, VolumeSpec
+    from headworks.model.supervision.volumes import DATA_SUFFIX, VolumeSpec
     from headworks.operations.services import removal
 
     rows = {row["name"]: row for row in cli.client().fetch(ServiceList, "GET", "/v1/services")["services"]}

@@ -113,7 +113,7 @@ def _change(cli: CliContext, name: str, app: str, load: Callable[[Databases], No
 def _restart_clients(cli: CliContext, name: str, app: str) -> None:
     """Their connections were closed, and their caches describe the old data."""
     from headworks.cli.progress import until_closed
-    from headworks.model.bindings import clients_of
+    from headworks.model.recipes.bindings import clients_of
 
     (platform, service), client = find_service(cli, name), cli.client()
     units = {item.unit for item in clients_of(platform.units, service.full_name) if item.namespace == app}

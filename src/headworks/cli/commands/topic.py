@@ -50,7 +50,7 @@ def _connected_for(cli: CliContext, name: str) -> Iterator[tuple[KafkaClient, To
 
 def _shared_name(name: str) -> str | None:
     """The topic in `shared:TOPIC`; None for other names."""
-    from headworks.model.stages import shared_name
+    from headworks.model.stage.specs import shared_name
 
     try:
         return shared_name(name)

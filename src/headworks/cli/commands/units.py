@@ -1,7 +1,7 @@
 """`hw start`, `stop`, `restart`, `reload`, `hold`, `unhold`, `send`: commands that control units.
 
 Each submits one request and waits for its result, except `send`, which delivers a message to running programs over
-their channel. `model/selection.py` defines `--all`, `--label` and `--app` for each verb.
+their channel. `model/supervision/selection.py` defines `--all`, `--label` and `--app` for each verb.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from headworks.client.responses import PushesSent, Request, Units
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import NODE_UNAVAILABLE, Error, NotFound, Refused
 from headworks.exit_codes import Exit
-from headworks.model.selection import Candidates, Selector, targets
+from headworks.model.supervision.selection import Candidates, Selector, targets
 from headworks.names import EVERY, abbreviations, short, unit_of
 from headworks.operations.applied_files import note_states
 from headworks.operations.drift import warn_of_edits

@@ -108,7 +108,7 @@ def _running_context(cli: CliContext, directory: str) -> PlatformContext:
 
 
 def _read_offline_app(directory: str, platform_files: tuple[str, ...]) -> Loaded:
-    from headworks.operations.pipeline_tests.working_copy import offline_context
+    from headworks.operations.working_copy import offline_context
 
     with offline_context(Path(directory), platform_files) as context:
         return _read_app(directory, context)

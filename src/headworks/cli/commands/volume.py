@@ -16,7 +16,7 @@ from headworks.config.reading import value_parsers
 from headworks.foundation.sizes import size
 from headworks.host import systemd
 from headworks.host.volumes.allocations import DEFAULT_ROOT
-from headworks.model.volumes import VolumeSpec
+from headworks.model.supervision.volumes import VolumeSpec
 from headworks.names import DEFAULT_APP, on_node, short
 
 _PAST_TENSE = {"create": "created", "grow": "grew", "attach": "attached", "keep": "kept"}

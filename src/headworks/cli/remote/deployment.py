@@ -22,7 +22,7 @@ from headworks.errors import Conflict, Error
 from headworks.host.releases.folders import CHECKSUM, SIGNATURE, AppFolder
 from headworks.host.releases.shared_sources import is_kept, kept_source
 from headworks.host.releases.sources import copy_source, digest_of
-from headworks.model.releases import ASKED_BACK, CANCELLED, FROM_CHECKOUT
+from headworks.model.releases.releases import ASKED_BACK, CANCELLED, FROM_CHECKOUT
 from headworks.operations.releases.deployment import releases_of
 from headworks.roles import outside_app
 

@@ -33,9 +33,9 @@ PRELOADED = (
     "headworks.cli.commands.query",
     "headworks.cli.commands.report",
     "headworks.cli.query_output",
-    "headworks.operations.reports.documents",
-    "headworks.operations.reports.mailing",
-    "headworks.operations.reports.running",
+    "headworks.historian.reports.documents",
+    "headworks.historian.reports.mailing",
+    "headworks.historian.reports.running",
 )
 
 

@@ -40,7 +40,7 @@ def history(cli: CliContext, name: str) -> None:
     if cli.is_restricted:
         check_topic(name)
     require_query_extra(cli, "show the history")
-    from headworks.operations.topics.history_overview import history_overview
+    from headworks.historian.loads.overview import history_overview
 
     cli.show(history_overview(cli.client(), name), partial(overview_view, zone=history_zone(cli).rules))
 
@@ -120,9 +120,9 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
     from headworks.cli.query_extra import require_query_extra
 
     require_query_extra(cli, "load the files")
+    from headworks.historian.loads.readings import Exports
+    from headworks.historian.loads.shapes import ExportOptions
     from headworks.history.changes.load import Load
-    from headworks.operations.exports.readings import Exports
-    from headworks.operations.exports.shapes import ExportOptions
     from headworks.operations.listener import ThrottledProgress
     from headworks.tabular.layout import CsvOptions
 
@@ -208,8 +208,8 @@ def run_change(
 ) -> None:
     """Preview or commit a change, and print its effect. `choice` has the parameters `note` and `yes`."""
     from headworks.cli.topics.history_views import change_view
+    from headworks.historian.loads.running import change_history
     from headworks.history.changes.editor import ChangeOrder
-    from headworks.operations.topics.history_changes import change_history
 
     order = ChangeOrder(note=choice["note"], description=_given_options(), is_confirmed=choice["yes"])
     view = partial(change_view, zone=history_zone(cli).rules)

@@ -17,12 +17,9 @@ from headworks.config.reading.applied_from import shortest_path
 from headworks.config.reading.locate import file_in
 from headworks.errors import Error, NotFound
 from headworks.foundation.sizes import pluralize
-from headworks.model.stages import is_topic
+from headworks.model.stage.specs import is_topic
 from headworks.operations.applied_spec import applied_spec
-from headworks.operations.pipeline_tests.cases import Case, read_cases
-from headworks.operations.pipeline_tests.discovery import SUFFIX, files_in, is_test_file
-from headworks.operations.pipeline_tests.execution import Execution
-from headworks.operations.pipeline_tests.working_copy import (
+from headworks.operations.working_copy import (
     CONFIG_HINT,
     WorkingCopy,
     assumed_platform,
@@ -30,6 +27,9 @@ from headworks.operations.pipeline_tests.working_copy import (
     load_platform,
     with_app,
 )
+from headworks.pipeline_tests.cases import Case, read_cases
+from headworks.pipeline_tests.discovery import SUFFIX, files_in, is_test_file
+from headworks.pipeline_tests.execution import Execution
 
 DIFF_LINES_MAX = 60
 _COLOURS = {"-": "red", "+": "green"}

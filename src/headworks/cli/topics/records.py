@@ -20,7 +20,7 @@ from headworks.client.responses import Topics
 from headworks.errors import NotFound, Refused
 from headworks.foundation.control_characters import escape_controls, escape_json_controls
 from headworks.foundation.sizes import pluralize
-from headworks.model.predicate import parse
+from headworks.model.scheduling.predicate import parse
 from headworks.operations.platform_zone import zone_of
 from headworks.operations.times import clock
 from headworks.operations.topics.as_read import TopicReader

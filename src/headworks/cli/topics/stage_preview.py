@@ -22,19 +22,19 @@ from headworks.connector_api.registry import SOURCES, parse_address
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.foundation.sizes import pluralize
 from headworks.model.specs import TopicSpec
-from headworks.model.stages import FORMAT_FIELD, Address, StageSpec
+from headworks.model.stage.specs import FORMAT_FIELD, Address, StageSpec
 from headworks.nodes.topic_location import uses_shared
 from headworks.operations.applied_spec import applied_spec
-from headworks.operations.pipeline_tests.cases import Entry
-from headworks.operations.pipeline_tests.differences import differences, entry_of
-from headworks.operations.pipeline_tests.recording import current_lookup_rows, recorded_test, save_test
-from headworks.operations.pipeline_tests.working_copy import WorkingCopy, load_platform
 from headworks.operations.topics.as_read import TopicReader
 from headworks.operations.topics.connection import connected
 from headworks.operations.topics.edited_stage import edit_notice, edited_copy
 from headworks.operations.topics.records import newest_records
 from headworks.operations.topics.source_sample import sample_source
 from headworks.operations.topics.stage_replay import find_stage
+from headworks.operations.working_copy import WorkingCopy, load_platform
+from headworks.pipeline_tests.cases import Entry
+from headworks.pipeline_tests.differences import differences, entry_of
+from headworks.pipeline_tests.recording import current_lookup_rows, recorded_test, save_test
 from headworks.records.captured_changes import change_of
 from headworks.records.record_fields import RecordFields
 from headworks.records.sql.statements import stage_query_problem

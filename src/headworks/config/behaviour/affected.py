@@ -14,10 +14,10 @@ from headworks.config.secrets import referenced_secrets
 from headworks.connector_api.declaration import Connector
 from headworks.connector_api.registry import SOURCES, TARGETS, connector_by_prefix, parse_address
 from headworks.model.offsite import RECIPE
-from headworks.model.releases import OF_FILES
+from headworks.model.releases.releases import OF_FILES
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stage_graph import capture_before
-from headworks.model.stages import is_topic
+from headworks.model.stage.graph import capture_before
+from headworks.model.stage.specs import is_topic
 from headworks.records.sql.text import tokens_of
 
 TOPIC = "topic "

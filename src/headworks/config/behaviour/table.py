@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from headworks.config.behaviour import affected
 from headworks.config.behaviour.affected import Selector, has_end, platform_if, units, uses_default
-from headworks.model.triggers import Cron
+from headworks.model.scheduling.triggers import Cron
 from headworks.records.sql.divisions import divides
 
 

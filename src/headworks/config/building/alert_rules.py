@@ -1,6 +1,6 @@
 """Expands each alert rule, and each trigger with a per-key `absent`, into a stage and the topic of its transitions.
 
-Such a stage is supervised, placed, monitored and backed up like any other. Read next: `stage/rules/alert_rule.py`.
+Such a stage is supervised, placed, monitored and backed up like any other. Read next: `stage/alarms/alert_rule.py`.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from headworks.config.reading.variables import VariableError, describe, expand
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode
 from headworks.config.schema.alerts import AlertRule
 from headworks.config.schema.validate import find_node
-from headworks.devices.labels import topic_labels
-from headworks.model.alert_rules import FIRING, PLACEHOLDER, RuleSpec, rule_unit
-from headworks.model.origin import QUALIFIED_KEY_SQL
+from headworks.model.alarms.rules import FIRING, PLACEHOLDER, RuleSpec, rule_unit
+from headworks.model.cluster.origin import QUALIFIED_KEY_SQL
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import PlatformSpec, TopicSpec
-from headworks.model.stages import is_topic
-from headworks.model.triggers import Data
+from headworks.model.stage.specs import is_topic
 from headworks.names import short
+from headworks.signals.labels import topic_labels
 
 SILENT_S_MIN = 1.0
 MESSAGE_CHARS_MAX = 200

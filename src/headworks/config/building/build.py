@@ -34,9 +34,9 @@ from headworks.config.building.triggers import build_finish_by, build_triggers
 from headworks.config.schema.other_tools import is_synonym
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.units import Service, Task
-from headworks.model.containers import ENTRYPOINT
 from headworks.model.limits import NAME, POOLS_MAX
 from headworks.model.specs import EnvFile, Follow, Logs, Publish, Stop, UnitSpec
+from headworks.model.supervision.containers import ENTRYPOINT
 
 _LISTEN = re.compile(r"tcp://(\[[0-9A-Fa-f:.]+\]|[^\s/:]+):(\d{1,5})|unix:///\S+", re.ASCII)
 DESCRIPTION_MAX = 200

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.layers import MAIN
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode, core_value
-from headworks.model.proxy import CONSOLE_RELAY, CONSOLE_RELAY_COMMAND
 from headworks.model.specs import ConsoleSpec, UnitSpec
+from headworks.model.supervision.proxy import CONSOLE_RELAY, CONSOLE_RELAY_COMMAND
 
 PROXY_DEFAULTS = {"tls": "auto", "drain": "1s", "log": "false"}  # open pages never finish their requests
 

@@ -8,8 +8,8 @@ import re
 from headworks.config.building.declared import Declared
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.units import Service
-from headworks.model.containers import BindMount, Container, ImageReference
-from headworks.model.proxy import PORT_VARIABLE
+from headworks.model.supervision.containers import BindMount, Container, ImageReference
+from headworks.model.supervision.proxy import PORT_VARIABLE
 
 MOUNTS_MAX = 64
 _REQUIRE_IMAGE = {

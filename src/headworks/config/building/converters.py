@@ -3,7 +3,7 @@
 Errors are caught here where possible, because a converter that omits a required field or changes the key would
 dead-letter every old record. An older schema is available only if it was applied on this platform.
 
-Read next: `model/schema_versions.py`, which selects the converters for a record; `records/conversion.py`.
+Read next: `model/records/schema_versions.py`, which selects the converters for a record; `records/conversion.py`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any
 from headworks.config.building.declared import Declared
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.errors import Refused
-from headworks.model.schema_versions import parse_version
+from headworks.model.records.schema_versions import parse_version
 from headworks.model.specs import TopicSchema
 
 SQL_CHARS_MAX = 100_000

@@ -17,8 +17,8 @@ from headworks.config.building.proxy import check_proxies
 from headworks.config.reading.layers import MAIN
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.model.limits import ARGUMENT_BYTES_MAX, CONFIG_BYTES_MAX, INSTANCES_MAX, UNIT_BYTES_MAX
+from headworks.model.scheduling.triggers import After, Condition, Data, File, Manual
 from headworks.model.specs import UnitSpec
-from headworks.model.triggers import After, Condition, Data, File, Manual
 
 Pair = tuple[Declared, UnitSpec]
 

@@ -8,7 +8,7 @@ from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.building.reports import check_periods
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.dashboards import ComparedField, Dashboard, DashboardPanel
-from headworks.model.dashboards import (
+from headworks.model.history.dashboards import (
     COMPARED_MAX,
     DASHBOARDS_MAX,
     DECIMALS_MAX,
@@ -18,9 +18,9 @@ from headworks.model.dashboards import (
     DashboardSpec,
     PanelSpec,
 )
+from headworks.model.history.reports import DAY_S, TOTAL, ReportSpec
 from headworks.model.limits import NAME
-from headworks.model.reports import DAY_S, TOTAL, ReportSpec
-from headworks.model.stages import is_topic
+from headworks.model.stage.specs import is_topic
 
 PERIOD_S_MIN, PERIOD_S_MAX = 60, 366 * 86_400
 _FIELD_KEYS, _REPORT_KEYS = ("topic", "key", "labels", "unit"), ("per", "period")

@@ -13,8 +13,8 @@ from headworks.config.reading.variable_scopes import text_of
 from headworks.config.reading.yaml_nodes import MappingNode, ScalarNode
 from headworks.config.schema.data import EXCLUDES_MAX, DataSnapshot
 from headworks.home import Layout
+from headworks.model.cluster.placement import may_move
 from headworks.model.limits import NAME
-from headworks.model.placement import may_move
 from headworks.model.specs import DataSpec, SnapshotSpec, UnitSpec
 
 DEFAULT_DATA_DIR = f"${{home}}/{Layout.VOLUMES}/${{app}}/${{unit}}"

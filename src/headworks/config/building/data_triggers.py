@@ -1,4 +1,4 @@
-"""Builds `data` and `file` triggers (`model/triggers.py`).
+"""Builds `data` and `file` triggers (`model/scheduling/triggers.py`).
 
 Called by `triggers.py` for each trigger, and by `loading.py` for the checks that need all topics.
 """
@@ -18,12 +18,12 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.data_triggers import InputTrigger
 from headworks.config.schema.triggers import Trigger
 from headworks.config.schema.units import Service
-from headworks.model import triggers
-from headworks.model.predicate import parse
+from headworks.model.scheduling import triggers
+from headworks.model.scheduling.predicate import parse
+from headworks.model.scheduling.trigger_input import EVENTS_TOPIC
+from headworks.model.scheduling.triggers import any_case
 from headworks.model.specs import UnitSpec, Watch
-from headworks.model.stages import SHARED
-from headworks.model.trigger_input import EVENTS_TOPIC
-from headworks.model.triggers import any_case
+from headworks.model.stage.specs import SHARED
 from headworks.native import IS_WINDOWS
 from headworks.native.paths import with_slashes
 

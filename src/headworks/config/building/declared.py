@@ -22,8 +22,8 @@ from headworks.config.schema.units import Service, Task
 from headworks.config.schema.validate import ValidationContext, find_node, report_variable, warn_of_passwords
 from headworks.deprecations import ALL_COMMANDS, TLS_OPTIONS, Replaced, deprecated_commands
 from headworks.foundation.regexes import regex
-from headworks.model.proxy import PORT_VARIABLE
 from headworks.model.specs import Kind
+from headworks.model.supervision.proxy import PORT_VARIABLE
 from headworks.schedules.calendar import Blackout, Calendar, begins_with_date, blackouts, dates, weekdays
 
 KeyPath = tuple[str | int, ...]

@@ -20,7 +20,7 @@ from headworks.connector_api.lists.node_lists import ASSIGNED, VARIABLE_COLUMNS,
 from headworks.connector_api.registry import SOURCES
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
-from headworks.model.stages import BY_NODE, ONLY_CHANGES, Address, NodeLists
+from headworks.model.stage.specs import BY_NODE, ONLY_CHANGES, Address, NodeLists
 
 PACKED_CHARS_MAX = 110_000
 _ENTRY = re.compile(r"(?:(?P<name>[^=]+)=)?(?P<host>[^/]*)(?:/(?P<path>.*))?", re.DOTALL)

@@ -19,7 +19,7 @@ from headworks.connector_api.declaration import FieldProblem, unresolved_options
 from headworks.connector_api.lists.node_lists import sample_stages
 from headworks.connector_api.registry import driver_plugin_of, parse_with_placeholders
 from headworks.errors import NotFound, Unavailable
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.native.accounts import effective_uid
 
 if TYPE_CHECKING:

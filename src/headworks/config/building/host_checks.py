@@ -32,10 +32,10 @@ from headworks.connector_api.registry import driver_plugin_of
 from headworks.errors import Error, NotFound, Unavailable
 from headworks.foundation import installer
 from headworks.foundation.procfs import CGROUP_V2_HINT, has_cgroup_v2
-from headworks.model.containers import ENTRYPOINT
-from headworks.model.replication import Definition, ReplicaMember
+from headworks.model.cluster.replication import Definition, ReplicaMember
 from headworks.model.specs import EnvFile, UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
+from headworks.model.supervision.containers import ENTRYPOINT
 from headworks.native.accounts import account_named, account_of, effective_uid, gid_named, groups_of
 from headworks.native.limits import hard_limit
 from headworks.native.paths import HAS_MODE_BITS

@@ -6,7 +6,7 @@ from headworks.config.building.declared import Declared
 from headworks.config.reading.yaml_nodes import ScalarNode
 from headworks.config.schema.limits import CGROUP_KEYS, UnitLimits
 from headworks.config.schema.validate import find_node
-from headworks.model.resource_limits import ResourceLimits
+from headworks.model.supervision.resource_limits import ResourceLimits
 
 
 def build_rlimits(declared: Declared) -> dict[str, tuple[int, int]]:

@@ -13,7 +13,7 @@ from headworks.connector_api.lists.findings import Finding, Findings
 from headworks.connector_api.lists.formats import ListFormat
 from headworks.connector_api.lookups import LOOKUPS
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 FILE_BYTES_MAX = 4 << 20
 _CSV_OPTIONS = LOOKUPS["csv"].options.keys() - {"every", "empty"}

@@ -23,9 +23,9 @@ from headworks.connector_api.lists.formats import ListFormat
 from headworks.connector_api.lists.node_lists import ASSIGNED, VARIABLE_COLUMNS, with_values
 from headworks.connector_api.lists.titles import OTHER, normal_title
 from headworks.errors import Refused
-from headworks.model.edge_access import NODE_VARIABLE
+from headworks.model.cluster.edge_access import NODE_VARIABLE
 from headworks.model.limits import NODE_NAME
-from headworks.model.stages import BY_NODE
+from headworks.model.stage.specs import BY_NODE
 
 OPTION = "node_column"
 FILES_MAX = 1000

@@ -13,10 +13,10 @@ from headworks.config.building.declared import Declared
 from headworks.config.reading.layers import MAIN
 from headworks.config.schema.placement import ONLY_DEPLOYED
 from headworks.config.schema.units import Task
-from headworks.model.edge_access import NODE_VARIABLE, UnitAccess
+from headworks.model.cluster.edge_access import NODE_VARIABLE, UnitAccess
+from headworks.model.cluster.placement import UNIT_LEASE_S, Needs, NodeChoice
 from headworks.model.limits import NODE_NAME
-from headworks.model.placement import UNIT_LEASE_S, Needs, NodeChoice
-from headworks.model.stages import is_topic
+from headworks.model.stage.specs import is_topic
 
 LEASE_S_MIN = 3.0  # allows several renewals before the node kills the unit, one second before expiry
 ANY, EVERY = "any", "every"

@@ -24,8 +24,8 @@ from headworks.config.schema.upgrade import SmokeTest
 from headworks.foundation.durations import duration_text
 from headworks.foundation.http_client import header_problem
 from headworks.model.limits import EVERY_S_MIN
-from headworks.model.proxy import PORT_VARIABLE
 from headworks.model.specs import Probe, Ready, Restart, Upgrade
+from headworks.model.supervision.proxy import PORT_VARIABLE
 
 READY_KINDS = ("spawned", "alive", "notify", "fd", "log", "http", "tcp", "exec")
 PROBE_KINDS = ("http", "tcp", "exec")

@@ -15,9 +15,9 @@ from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
 from headworks.config.building.private_files import secret_reference
 from headworks.config.schema.proxy import AcmeSettings, HttpProxy
-from headworks.model.proxy import LETS_ENCRYPT, NO_SERVER_ERROR, PORT_VARIABLE, Acme, ServiceProxy
-from headworks.model.routes import Route, proxy_routes, redirect_routes
 from headworks.model.specs import Probe, UnitSpec
+from headworks.model.supervision.proxy import LETS_ENCRYPT, NO_SERVER_ERROR, PORT_VARIABLE, Acme, ServiceProxy
+from headworks.model.supervision.routes import Route, proxy_routes, redirect_routes
 
 PROXIED_INSTANCES_MAX = 100
 NAMES_MAX = 20

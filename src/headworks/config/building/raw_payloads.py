@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from headworks.config.building.declared import Declared
 from headworks.connector_api.registry import SOURCES, parse_with_placeholders
 from headworks.model.specs import TopicSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 
 
 def check_raw_topics(stages: Sequence[tuple[Declared, StageSpec]], topics: Mapping[str, TopicSpec]) -> None:

@@ -15,9 +15,8 @@ from headworks.connector_api.lists.device_lists import UNIT_CHARS_MAX, pack
 from headworks.connector_api.lists.findings import Findings
 from headworks.connector_api.lists.formats import ListFormat
 from headworks.errors import Refused
-from headworks.model.dashboards import DECIMALS_MAX
-from headworks.model.limits import NAME
-from headworks.model.reports import (
+from headworks.model.history.dashboards import DECIMALS_MAX
+from headworks.model.history.reports import (
     DAY_S,
     EXPRESSION_CHARS_MAX,
     GROUPING_MAX,
@@ -35,7 +34,8 @@ from headworks.model.reports import (
     ShiftSpec,
     period_minutes,
 )
-from headworks.model.stages import is_topic
+from headworks.model.limits import NAME
+from headworks.model.stage.specs import is_topic
 
 PERIOD_S_MIN, PERIOD_S_MAX = 60, 3660 * DAY_S
 _KINDS_OF_KEY = {

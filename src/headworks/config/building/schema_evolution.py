@@ -18,7 +18,7 @@ from collections.abc import Iterator, Mapping
 from math import inf
 from typing import Any
 
-from headworks.model.record_schema import as_draft_7
+from headworks.model.records.record_schema import as_draft_7
 
 Schema = Mapping[str, Any]
 

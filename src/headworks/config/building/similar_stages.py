@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from headworks.config.building.declared import Declared
 from headworks.connector_api.registry import SOURCES, connector_by_prefix, parse_with_placeholders
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 
 SIMILAR_STAGES_MIN = 5
 

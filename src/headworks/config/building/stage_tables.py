@@ -10,9 +10,9 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage
 from headworks.connector_api.declaration import UNRESOLVED
 from headworks.connector_api.lookups import LOOKUPS, parse_lookup
-from headworks.model.origin import QUALIFIED_KEY_SQL
+from headworks.model.cluster.origin import QUALIFIED_KEY_SQL
 from headworks.model.specs import TopicSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.records.sql.text import LONE_WINDOW_FUNCTION, has_lone_window_function
 
 _TABLE = re.compile(r"(?!(records|previous|last_output)$|sqlite_)[a-z_][a-z0-9_]{0,63}", re.ASCII)

@@ -36,8 +36,8 @@ from headworks.errors import Error
 from headworks.foundation.durations import duration_text
 from headworks.model.limits import ARGUMENT_BYTES_MAX, NAME
 from headworks.model.specs import TopicSpec, UnitSpec
-from headworks.model.stage_graph import filtered_replicas
-from headworks.model.stages import (
+from headworks.model.stage.graph import filtered_replicas
+from headworks.model.stage.specs import (
     FORMAT_FIELD,
     SHARED,
     StageSpec,

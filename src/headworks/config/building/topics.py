@@ -25,10 +25,10 @@ from headworks.config.building.topic_settings import build_settings
 from headworks.config.reading.regular_files import decode_text, read_regular_file
 from headworks.config.schema.topics import RecordSchema, Topic
 from headworks.home import Layout
-from headworks.model.record_schema import CONSTRAINTS, names_old_draft, schema_fault
-from headworks.model.schema_versions import VERSION, converters_for, parse_version
+from headworks.model.records.record_schema import CONSTRAINTS, names_old_draft, schema_fault
+from headworks.model.records.schema_versions import VERSION, converters_for, parse_version
 from headworks.model.specs import TopicSchema, TopicSpec
-from headworks.model.stages import SHARED
+from headworks.model.stage.specs import SHARED
 from headworks.streams.log.topic_settings import SCHEMA_BYTES_MAX
 
 NAME = re.compile(r"[A-Za-z0-9._-]{1,200}", re.ASCII)

@@ -1,4 +1,4 @@
-"""Builds a unit's triggers (`model/triggers.py`).
+"""Builds a unit's triggers (`model/scheduling/triggers.py`).
 
 Each kind of trigger has its own keys, and a key that would have no effect is rejected. Calendar names are replaced with
 their days, so each trigger is self-contained.
@@ -22,9 +22,9 @@ from headworks.config.building.declared import Declared
 from headworks.config.building.policies import one_kind, time_zone
 from headworks.config.schema.triggers import Hours, Trigger
 from headworks.config.schema.units import Service, Task
-from headworks.model import triggers
 from headworks.model.keys import RESERVED_PREFIXES, key_fault
 from headworks.model.limits import EVERY_S_MIN
+from headworks.model.scheduling import triggers
 from headworks.model.specs import FinishBy
 from headworks.schedules.calendar import EVERY_DAY, NO_DAY, Blackout, Calendar, DayRule, Window, combined, time_of_day
 from headworks.schedules.clock_change import ClockChange

@@ -9,10 +9,17 @@ import msgspec
 
 from headworks.config.building.declared import Declared
 from headworks.config.reading.value_parsers import size_text
+from headworks.model.cluster.placement import may_move
 from headworks.model.limits import NAME
-from headworks.model.placement import may_move
 from headworks.model.specs import UnitSpec
-from headworks.model.volumes import DATA_SUFFIX, SIZE_BYTES_MAX, SIZE_BYTES_MIN, VOLUMES_MAX, VolumeSpec, volume_path
+from headworks.model.supervision.volumes import (
+    DATA_SUFFIX,
+    SIZE_BYTES_MAX,
+    SIZE_BYTES_MIN,
+    VOLUMES_MAX,
+    VolumeSpec,
+    volume_path,
+)
 from headworks.names import without_app
 
 if TYPE_CHECKING:

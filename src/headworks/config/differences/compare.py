@@ -28,11 +28,11 @@ from headworks.config.differences.values import (
 )
 from headworks.foundation.redact import MARK, Redactor
 from headworks.model.changes import SettingChange
+from headworks.model.cluster.replication import Definition
 from headworks.model.offsite import RECIPE, TASK
-from headworks.model.proxy import CONSOLE_RELAY
-from headworks.model.replication import Definition
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, Ready, Restart, UnitSpec
-from headworks.model.triggers import OnStart
+from headworks.model.supervision.proxy import CONSOLE_RELAY
 from headworks.names import split_app
 
 NOT_COMPARED = {"origin", "here", "leased", "awaited"}  # moving a line is no change; the rest is set by the cluster

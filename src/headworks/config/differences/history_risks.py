@@ -11,7 +11,7 @@ from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS
 from headworks.connector_api.topic_archives import topic_archives
 from headworks.model.changes import SettingChange
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import Address, is_topic
+from headworks.model.stage.specs import Address, is_topic
 from headworks.names import short
 
 _DECISIVE_KEYS = {"from", "to", "sql", "fields", "format", "command", "plugin", "directory", "formerly", "node"}

@@ -10,11 +10,11 @@ from functools import cache
 from msgspec.structs import replace
 
 from headworks.config.differences.limits import Limits
-from headworks.model.alert_rules import RuleSpec
+from headworks.model.alarms.rules import RuleSpec
 from headworks.model.changes import SettingChange
 from headworks.model.label_selectors import fits_labels
 from headworks.model.specs import UnitSpec
-from headworks.model.stage_graph import capture_before, filtered_replicas, reachable, reaches_replica
+from headworks.model.stage.graph import capture_before, filtered_replicas, reachable, reaches_replica
 from headworks.names import short
 
 _TRANSFORM_KEY = re.compile(r"(apps\.[^.]+\.)?stages\.[^.]+\.(sql|command|plugin|options|fields|lookup)\b")

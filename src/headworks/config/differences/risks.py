@@ -13,7 +13,7 @@ from headworks.config.differences.limits import Limits
 from headworks.connector_api.registry import SCHEMES
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
-from headworks.model.alerts import SEVERITIES
+from headworks.model.alarms.alerts import SEVERITIES
 from headworks.model.changes import Risk
 from headworks.model.specs import UnitSpec
 

@@ -18,9 +18,9 @@ from headworks.config.reading.value_parsers import size_text
 from headworks.connector_api.lists.device_lists import unpack
 from headworks.connector_api.lists.node_lists import rows_by_name
 from headworks.foundation.durations import duration_text
-from headworks.model.placement import NodeChoice
-from headworks.model.stages import ONLY_CHANGES
-from headworks.model.triggers import Trigger
+from headworks.model.cluster.placement import NodeChoice
+from headworks.model.scheduling.triggers import Trigger
+from headworks.model.stage.specs import ONLY_CHANGES
 from headworks.names import short
 from headworks.streams.kafka.connection import ClusterConnection
 

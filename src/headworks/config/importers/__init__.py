@@ -35,7 +35,7 @@ from headworks.config.reading.layers import MAIN
 from headworks.config.reading.locate import FILE_NAME
 from headworks.errors import Refused
 from headworks.model.limits import NAME
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.releases.releases import OF_PLATFORM
 
 __all__ = ["Converted", "ForeignFile", "Remark", "convert", "convert_files", "read_file"]
 

@@ -1,4 +1,7 @@
-"""Validates `bind:` and resolves `service:NAME` addresses. Read next: `model/bindings.py`, which applies bindings."""
+"""Validates `bind:` and resolves `service:NAME` addresses.
+
+Read next: `model/recipes/bindings.py`, which applies bindings.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,9 @@ from headworks.config.schema.stages import Stage
 from headworks.connector_api.declaration import split_options
 from headworks.connector_api.registry import SOURCES, connector_by_prefix
 from headworks.connector_api.table_sources import CAPTURE
-from headworks.model.bindings import bound
-from headworks.model.provisions import REPLICATED, Binding, Client, Provision
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.recipes.bindings import bound
+from headworks.model.recipes.provisions import REPLICATED, Binding, Client, Provision
+from headworks.model.releases.releases import OF_PLATFORM
 from headworks.model.specs import UnitSpec
 from headworks.names import short
 

@@ -10,7 +10,7 @@ import msgspec
 from headworks.errors import Corrupt
 from headworks.foundation import files
 from headworks.home import Layout
-from headworks.model.replication import Definition
+from headworks.model.cluster.replication import Definition
 
 BACKUP_SOURCE_FILE = "backup.source"  # the `download_env` of the command that applied this node's `backup:`
 
@@ -43,7 +43,7 @@ def read_record(home: str | Path, name: str, shape: Any) -> Any:
 
 
 def join_times(home: str | Path) -> dict[str, float]:
-    """The time at which each node joined the cluster, from the file that `system/nodes/members.py` writes."""
+    """The time at which each node joined the cluster, from the file that `system/cluster/members.py` writes."""
     try:
         members = msgspec.json.decode(Path(home, Layout.NODE_MEMBERS).read_bytes())
     except (OSError, msgspec.DecodeError):

@@ -44,9 +44,9 @@ from headworks.config.schema.section import Section
 from headworks.config.schema.validate import ValidationContext, report_variable, validate_section
 from headworks.errors import Error, NotFound, Refused
 from headworks.home import Layout
-from headworks.model.bindings import ACCOUNTS
-from headworks.model.provisions import PLACEHOLDERS, REPLICATED, Provision
-from headworks.model.replication import Definition, ReplicaMember
+from headworks.model.cluster.replication import Definition, ReplicaMember
+from headworks.model.recipes.bindings import ACCOUNTS
+from headworks.model.recipes.provisions import PLACEHOLDERS, REPLICATED, Provision
 from headworks.native.accounts import account_named
 
 FALLBACK_USER = "nobody"

@@ -14,7 +14,7 @@ from headworks.config.secrets import generate_secret
 from headworks.errors import Refused
 from headworks.foundation import files
 from headworks.home import Layout
-from headworks.model.replication import Definition
+from headworks.model.cluster.replication import Definition
 
 PUBLIC = 0o755  # a service may run as another user
 

@@ -29,9 +29,9 @@ from headworks.config.schema.field_types import Boolean, Command, Constant
 from headworks.config.schema.section import Section
 from headworks.errors import Refused
 from headworks.home import Layout
+from headworks.model.cluster.replication import MEMBERS_MAX, STORE_URL, Definition, ReplicaMember
 from headworks.model.limits import NAME
-from headworks.model.provisions import LeaderRoute, RouteMember
-from headworks.model.replication import MEMBERS_MAX, STORE_URL, Definition, ReplicaMember
+from headworks.model.recipes.provisions import LeaderRoute, RouteMember
 
 # A hook may need the quorum, so it is retried for hours.
 PERSISTENT_TASK = {"retries": 1000, "restart": {"backoff": "1s", "backoff_max": "30s"}}

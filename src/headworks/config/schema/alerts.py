@@ -11,10 +11,10 @@ from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.placement import Nodes
 from headworks.config.schema.section import Section, one_or_many
-from headworks.model.alert_rules import RuleSpec
-from headworks.model.alerts import Severity
+from headworks.model.alarms.alerts import Severity
+from headworks.model.alarms.rules import RuleSpec
 from headworks.model.specs import AlertRoute, AlertSettings
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 
 
 class AlertRule(Section):

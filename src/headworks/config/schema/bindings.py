@@ -10,7 +10,7 @@ from headworks.config.reading.yaml_nodes import TypedText
 from headworks.config.schema.field_types import Boolean, Constant, Name
 from headworks.config.schema.history import StoredIn
 from headworks.config.schema.section import Section, scalar_as
-from headworks.model.provisions import Client
+from headworks.model.recipes.provisions import Client
 
 
 class Bind(Section):

@@ -10,7 +10,7 @@ from headworks.config.schema.field_types import Constant, Duration, Integer
 from headworks.config.schema.history import StoredIn
 from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.section import Section
-from headworks.model.dashboards import PanelSpec
+from headworks.model.history.dashboards import PanelSpec
 
 
 class ComparedField(Section):

@@ -12,8 +12,8 @@ from pydantic import Field
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Size, one_of
 from headworks.config.schema.history import Added
 from headworks.config.schema.section import Section
-from headworks.model.trigger_input import INPUT_ITEMS_MAX
-from headworks.model.triggers import Mode
+from headworks.model.scheduling.trigger_input import INPUT_ITEMS_MAX
+from headworks.model.scheduling.triggers import Mode
 
 
 class InputTrigger(Section):

@@ -9,7 +9,7 @@ from pydantic import BeforeValidator, Field, WithJsonSchema
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Size, Text
 from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section
-from headworks.model.proxy import BODY_BYTES_MAX, LETS_ENCRYPT, Acme, ServiceProxy
+from headworks.model.supervision.proxy import BODY_BYTES_MAX, LETS_ENCRYPT, Acme, ServiceProxy
 
 
 def _as_list(value: Any) -> Any:

@@ -17,7 +17,7 @@ from headworks.config.schema.units import Service
 from headworks.connector_api.declaration import Connector
 from headworks.connector_api.registry import SOURCES, TARGETS
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import UPSTREAM_TIMEOUT_S, LateRecords, PayloadFormat, StageSpec, Start, StateSpec
+from headworks.model.stage.specs import UPSTREAM_TIMEOUT_S, LateRecords, PayloadFormat, StageSpec, Start, StateSpec
 
 
 def _address_forms(connectors: Mapping[str, Connector]) -> str:

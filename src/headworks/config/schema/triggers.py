@@ -22,7 +22,7 @@ from headworks.config.schema.section import (
     scalar_as,
     scalar_as_flag,
 )
-from headworks.model import triggers
+from headworks.model.scheduling import triggers
 from headworks.schedules.calendar import Roll, begins_with_date
 from headworks.schedules.clock_change import Fold, Gap
 

@@ -39,9 +39,9 @@ from headworks.config.schema.section import Section, names_as_conditions, one_or
 from headworks.config.schema.triggers import Condition, Hours, Texts, Trigger, as_triggers
 from headworks.config.schema.upgrade import Upgrade
 from headworks.deprecations import UNIT_KEYS
-from headworks.model.containers import Container
+from headworks.model.scheduling.triggers import Condition as AnyCondition
 from headworks.model.specs import Follow, RestartPolicy, UnitSpec
-from headworks.model.triggers import Condition as AnyCondition
+from headworks.model.supervision.containers import Container
 
 OneTrigger = Literal["on-start", "on-apply", "manual"] | Trigger
 

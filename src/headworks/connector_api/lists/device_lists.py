@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from headworks.model.field_types import BOOLEAN, FLOAT64, INT64, TEXT, FieldType
+from headworks.model.records.field_types import BOOLEAN, FLOAT64, INT64, TEXT, FieldType
 
 DEVICES_MAX, TAGS_MAX = 2000, 20_000
 UNIT_CHARS_MAX = 32

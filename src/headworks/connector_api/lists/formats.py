@@ -12,7 +12,7 @@ from typing import NamedTuple
 from headworks.connector_api.lists.device_lists import Row
 from headworks.connector_api.lists.findings import Findings
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 
 class Lookalike(NamedTuple):

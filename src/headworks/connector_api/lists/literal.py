@@ -13,7 +13,7 @@ from headworks.connector_api.lists.reading import single_spaced
 from headworks.connector_api.lists.sheets import CELL_CHARS_MAX, COLUMNS_MAX
 from headworks.connector_api.lists.titles import normal_title
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.tabular.tables import read_table
 
 

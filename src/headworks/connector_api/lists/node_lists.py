@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from msgspec.structs import replace
 
 from headworks.connector_api.lists.device_lists import Row, pack, unpack
-from headworks.model.stages import BY_NODE, StageSpec
+from headworks.model.stage.specs import BY_NODE, StageSpec
 
 ASSIGNED = "$for"  # no title yields this name
 VARIABLE_COLUMNS = ("name", "host", "port", "unit_id")  # of `hosts`

@@ -15,7 +15,7 @@ from headworks.connector_api.lists.scaling import check_resolutions, resolve_sca
 from headworks.connector_api.lists.sheets import CELL_CHARS_MAX, Sheet, read_sheet
 from headworks.connector_api.lists.titles import Vocabulary, is_hex_title, normal_title
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.tabular.columns import Column, resolve_types
 from headworks.tabular.layout import STRUCK, CsvRow
 from headworks.tabular.tables import csv_options, with_address_options

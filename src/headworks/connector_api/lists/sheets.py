@@ -13,7 +13,7 @@ from typing import NamedTuple
 from headworks.connector_api.lists.device_lists import TAGS_MAX
 from headworks.connector_api.lists.titles import normal_title, title_key
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.tabular.decoding import detect_encoding
 from headworks.tabular.layout import DELIMITERS, CsvOptions, CsvRow, read_rows
 from headworks.tabular.tables import csv_options

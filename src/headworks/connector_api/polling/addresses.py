@@ -9,7 +9,7 @@ from headworks.connector_api.lists.device_lists import Row
 from headworks.connector_api.servers import server_problem
 from headworks.errors import Refused
 from headworks.model.report_limits import value_fault
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 DRIVER_NAME = "[a-z][a-z0-9-]{0,62}"  # of a plugin; it is a URL scheme
 SERVER_COLUMNS = ("name", "host", "port")

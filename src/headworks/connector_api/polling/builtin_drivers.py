@@ -23,7 +23,7 @@ from headworks.connector_api.polling.fields import FIELDS_MAX, PolledField, chec
 from headworks.connector_api.polling.lists import hosts_format
 from headworks.connector_api.polling.option_columns import column_problems
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -17,7 +17,7 @@ from headworks.connector_api.declaration import (
 )
 from headworks.connector_api.polling.lists import TAGS, hosts_format
 from headworks.foundation.durations import duration
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 
 def duration_up_to(longest: str, value: str) -> Problem | None:

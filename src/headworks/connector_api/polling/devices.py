@@ -18,7 +18,7 @@ from headworks.connector_api.polling.fields import PolledField, split_definition
 from headworks.connector_api.polling.option_columns import column_problems
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
-from headworks.model.stages import Address, StageSpec
+from headworks.model.stage.specs import Address, StageSpec
 
 
 class PolledDevice(NamedTuple):

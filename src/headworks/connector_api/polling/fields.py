@@ -8,7 +8,7 @@ from decimal import Decimal
 from typing import Any
 
 from headworks.connector_api.polling.driver import Point
-from headworks.model.field_types import BOOLEAN, DECIMAL, FLOAT64, INT64, TEXT, FieldType
+from headworks.model.records.field_types import BOOLEAN, DECIMAL, FLOAT64, INT64, TEXT, FieldType
 
 FIELDS_MAX = 1000
 TEXT_BYTES_MAX = 4096

@@ -8,7 +8,7 @@ from headworks.connector_api.lists.device_lists import Row
 from headworks.connector_api.lists.formats import HostsFormat, TagsFormat
 from headworks.connector_api.polling.addresses import SERVER_COLUMNS, is_list, listed_server
 from headworks.connector_api.polling.fields import RESERVED
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 
 def _locate(address: Address, row: Row) -> Hashable:

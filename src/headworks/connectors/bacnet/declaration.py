@@ -11,7 +11,7 @@ from headworks.connector_api.polling.connector import POLLER_OPTIONS
 from headworks.connectors.bacnet.lists import HOST_TITLES, TAGS, locate
 from headworks.connectors.bacnet.objects import parse_point
 from headworks.connectors.bacnet.options import DRIVER_OPTIONS, PORT
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 _SOURCE = BuiltinDriver(
     name="bacnet",

@@ -10,7 +10,7 @@ from headworks.connector_api.polling import lists
 from headworks.connector_api.polling.addresses import listed_server
 from headworks.connectors.bacnet.options import DEVICE_OPTIONS, DRIVER_OPTIONS, PORT, station_of
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 
 def locate(address: Address, row: Row) -> Hashable:

@@ -23,7 +23,7 @@ from headworks.connector_api.declaration import (
 )
 from headworks.connector_api.servers import TLS_OPTIONS, server_problem
 from headworks.foundation.durations import duration
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 BATCH_MAX = 10_000
 INFLUX_BATCH = 1000

@@ -16,7 +16,7 @@ from headworks.connector_api.declaration import (
     split_options,
 )
 from headworks.connector_api.topics import TOPIC, TOPIC_SLOTS
-from headworks.model.stages import Address, is_topic
+from headworks.model.stage.specs import Address, is_topic
 from headworks.streams.kafka.connection import CHECK_HOST, MECHANISMS, PROPERTIES, PROTOCOL, PROTOCOLS, settings_in
 
 KAFKA_PORT = 9092

@@ -9,7 +9,7 @@ from headworks.connector_api.declaration import Problem
 from headworks.connector_api.lists.device_lists import Row
 from headworks.connector_api.polling.addresses import listed_server
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 PORT = 502
 

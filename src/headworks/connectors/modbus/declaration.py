@@ -28,7 +28,7 @@ from headworks.connectors.modbus.fields import (
     parse_field,
 )
 from headworks.connectors.modbus.lists import HOSTS, TAGS
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 NUMBERS_WARNED = 3  # 40001 to 40003; the readings of SunSpec and SMA devices really have higher addresses
 _BROADCAST = Problem("unit 0 is the broadcast address of a serial line", "use the device's own address")

@@ -7,7 +7,7 @@ from typing import Any
 
 from headworks.connector_api.polling.driver import Point
 from headworks.connector_api.polling.fields import PolledField, Reading
-from headworks.model.field_types import FLOAT64
+from headworks.model.records.field_types import FLOAT64
 
 EXACT_LIMIT = 10**28  # up to here, the default context of `Decimal` does not round either
 

@@ -20,7 +20,7 @@ from headworks.connector_api.declaration import (
     split_path,
 )
 from headworks.connector_api.servers import TLS_OPTIONS, server_problem
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 FILTER_BYTES_MAX = 512  # of all filters, which are stored with the position
 BROKER_QUEUE = 1000  # the default limit of several brokers, in messages per session

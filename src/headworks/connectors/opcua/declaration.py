@@ -22,7 +22,7 @@ from headworks.connector_api.lists.device_lists import TAGS_MAX
 from headworks.connector_api.servers import file_name, server_problem
 from headworks.connectors.opcua.lists import TAGS
 from headworks.foundation.durations import duration
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 NAME_CHARS_MAX = 128
 POLICIES = ("Basic256Sha256", "Aes128Sha256RsaOaep", "Aes256Sha256RsaPss")

@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from headworks.connector_api.lists.device_lists import NODE_COLUMNS, Row, further
 from headworks.connector_api.lists.formats import TagsFormat, check_other_columns
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 ROW_FIELDS_MAX = 900  # with `sample`
 RESERVED = ("value", "text", "quality", "status", "source_time", "arrival_time", "key", "time", "headers")

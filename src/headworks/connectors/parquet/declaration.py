@@ -14,7 +14,7 @@ from headworks.connector_api.declaration import (
     split_path,
 )
 from headworks.connectors.parquet import s3
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 
 def _parse(text: str, declared: Collection[str]) -> Address:

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 from headworks.connector_api.declaration import Connector, Option, OptionCheck, Problem, Scheme, interval, split_path
 from headworks.connector_api.retention import check_retention
 from headworks.connector_api.servers import file_name, server_problem
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 PREFIX_BYTES_MAX = 512  # S3 allows 1,024 for a whole key
 LOCATION = re.compile(r"s3://(?:(?P<key>[!-9;-~]+):(?P<secret>.+)@)?(?P<bucket>\w[\w.-]*)(?P<prefix>/[^@]*|)", re.ASCII)

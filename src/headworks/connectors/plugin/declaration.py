@@ -15,7 +15,7 @@ from headworks.connector_api.polling.addresses import DRIVER_NAME, has_valid_ser
 from headworks.connector_api.polling.connector import polled_source
 from headworks.connector_api.polling.fields import FIELDS_MAX, check_field_name, split_definition
 from headworks.connector_api.polling.lists import hosts_format
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 _FORMS = "plugin:DRIVER://HOST:PORT or plugin:DRIVER:/dev/ttyUSB0"
 _LOCATION = re.compile(rf"{DRIVER_NAME}:(?://[^/@#]+(?:/[^#]*)?|(?P<port>/[^/:][^/]*(?:/[^/]+)*))")

@@ -9,7 +9,7 @@ from headworks.connector_api import table_sources, table_targets
 from headworks.connector_api.declaration import Connector, Problem, Scheme, choice, split_options
 from headworks.connector_api.table_sources import CAPTURE, TABLES, TABLES_MAX, key_columns
 from headworks.connector_api.table_targets import NANOSECONDS, epoch_units
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 _LOOPBACK = re.compile(r"^(127\.0\.0\.1|\[::1\])(?=:|$)")
 

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from headworks.connector_api import table_sources, table_targets
 from headworks.connector_api.declaration import Connector, Scheme, file_path, split_path
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 
 def _parse(text: str, declared: Collection[str]) -> Address:

@@ -105,7 +105,7 @@ export const redrive = (body) => call("redrive", { method: "POST", body: JSON.st
 
 /** The time zones that a user can choose. */
 export const loadZones = () => call("zones");
-/** `request`: JSON, as in `operations/charts/request.py`. */
+/** `request`: JSON, as in `historian/charts/request.py`. */
 export async function loadChart(request) {
   const result = await read(`chart?${new URLSearchParams({ request })}`);
   result.series?.sort(byName);

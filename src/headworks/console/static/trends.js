@@ -23,7 +23,7 @@ export const measured = (value, unit) => [reading(value), unit && h("small", {},
 export const historyLink = (topic, fields, key) => `#/topics/${encodeURIComponent(topic)}?${new URLSearchParams({
   chart: fields.map((field) => pathOf(field).replaceAll("%", "%25").replaceAll(",", "%2C")).join(), from: HISTORY_S, ...(key && { key: escapeGlob(key) }) })}`;
 
-/** Load a chart response. `selection` is as in `operations/charts/request.py`. A long scan takes several requests, until `isWanted` is false.
+/** Load a chart response. `selection` is as in `historian/charts/request.py`. A long scan takes several requests, until `isWanted` is false.
  *  `period_s` is a duration until now, or `{ since, until }`. */
 export async function loadTrend(view, topic, period_s, selection, isWanted = () => true) {
   const request = JSON.stringify({ topic, history: true, ...(typeof period_s === "number" ? { last_s: period_s } : period_s), selection });

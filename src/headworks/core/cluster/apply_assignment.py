@@ -4,7 +4,7 @@ An assignment does not change the release, so it needs no waves or tests: added 
 the rest keep running. The whole release is stored: `Release.spec` has the units as this node runs them, and
 `Release.elsewhere` has the others.
 
-Called by `fold.py`; `system/nodes/apps/assignment.py` reports the events.
+Called by `fold.py`; `system/cluster/apps/assignment.py` reports the events.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from headworks.core.releases.deployed_apps import release_of, units_of
 from headworks.core.releases.upgrade_waves import sequences, waves
 from headworks.core.releases.upgrades import rollout_name
 from headworks.core.supervision.service_hours import hours_of
+from headworks.model.cluster.placement import Assignments, Here, may_move
 from headworks.model.events import AssignmentApplied, ReleasePrepared
-from headworks.model.placement import Assignments, Here, may_move
-from headworks.model.releases import Deployment, Release, Rollout
+from headworks.model.releases.releases import Deployment, Release, Rollout
+from headworks.model.scheduling.triggers import After, OnStart
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now, State, TriggerState
-from headworks.model.triggers import After, OnStart
 from headworks.schedules.windows import is_open
 
 NAMED_MAX = 10  # instances listed in a message

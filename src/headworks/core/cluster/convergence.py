@@ -1,7 +1,7 @@
 """Compares the desired state of each cluster app with the state that the nodes report. Pure.
 
 An assignment proves nothing: an instance counts only if a live node reports it. Whether a reported instance is ready is
-part of that node's own status. The differences become faults (`model/conditions.py`):
+part of that node's own status. The differences become faults (`model/health/conditions.py`):
 
     missing:APP[:NODE]    no live node has an instance; NODE is the node that it is assigned to
     outdated:APP:NODE     a node runs a release other than the intended one
@@ -10,7 +10,7 @@ part of that node's own status. The differences become faults (`model/conditions
 
 During a rollout both releases are intended, and only the instances that both declare are required.
 
-Called by `system/nodes/apps/cluster_status.py`.
+Called by `system/cluster/apps/cluster_status.py`.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from headworks.core.cluster.handover import all_numbers
 from headworks.core.cluster.own_assignment import to_prepare
 from headworks.core.cluster.placement import matches
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster
-from headworks.model.assignments import PlacedUnit, Units, instance_names
-from headworks.model.conditions import Condition
-from headworks.model.placement import Here
+from headworks.model.cluster.assignments import PlacedUnit, Units, instance_names
+from headworks.model.cluster.placement import Here
+from headworks.model.health.conditions import Condition
 from headworks.names import unit_of
 
 NAMED_MAX = 5  # instances in the text of a fault

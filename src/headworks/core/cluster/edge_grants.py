@@ -3,7 +3,7 @@
 All inputs are written by servers, so an edge node cannot extend its permissions. They cover every unit that *may* run
 on the node, because it prepares a release before any unit is assigned to it.
 
-Used by `system/nodes/edge/edge_grants.py`.
+Used by `system/cluster/edge/edge_grants.py`.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from headworks.core.cluster.placement import matches
 from headworks.core.cluster.view import Cluster
-from headworks.model.assignments import ClusterApp
-from headworks.model.edge_access import NODE_VARIABLE, EdgeGrant, ReleaseAccess, UnitAccess
-from headworks.model.placement import Node
+from headworks.model.cluster.assignments import ClusterApp
+from headworks.model.cluster.edge_access import NODE_VARIABLE, EdgeGrant, ReleaseAccess, UnitAccess
+from headworks.model.cluster.placement import Node
 
 _PLAIN_NAME = re.compile(r"[\w./-]+", re.ASCII)  # no unresolved variable, and no wildcard from a label
 

@@ -1,7 +1,7 @@
 """Rollouts to edge nodes, which may be offline. Pure.
 
 An edge node's heartbeat expires only after minutes. While the leader waits for such a node, the node therefore checks
-in every few seconds (`system/nodes/fleet/check_ins.py`). If it stays silent, the rollout continues and reports it as
+in every few seconds (`system/cluster/fleet/check_ins.py`). If it stays silent, the rollout continues and reports it as
 pending. Placement is unaffected, so silence alone moves no instances.
 """
 
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from headworks.core.cluster.own_assignment import to_prepare
 from headworks.core.cluster.view import Cluster
-from headworks.model.assignments import ClusterApp, NodeRollout
+from headworks.model.cluster.assignments import ClusterApp, NodeRollout
 
 NAMED_MAX = 5
 

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from headworks.core.cluster.releases import ROLLBACK_SUFFIX
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster
-from headworks.model.assignments import AppAssignment, AppReport, ClusterApp, NodeAssignment, PlacedUnit, Units
-from headworks.model.placement import Here, is_placed_singly
+from headworks.model.cluster.assignments import AppAssignment, AppReport, ClusterApp, NodeAssignment, PlacedUnit, Units
+from headworks.model.cluster.placement import Here, is_placed_singly
 from headworks.names import split_app
 
 WHOLE = frozenset({0})  # stands for a whole unit whose instances are not placed individually

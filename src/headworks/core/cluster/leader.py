@@ -5,7 +5,7 @@
 `decide` runs after each change, and again at `Plan.again_at`. It compares the desired state with the nodes' reports, so
 a new leader needs only the cluster store, and a lost message causes only a delay.
 
-Called by `system/nodes/apps/leader.py`. Read next: `own_assignment.py`, where a node applies its assignment.
+Called by `system/cluster/apps/leader.py`. Read next: `own_assignment.py`, where a node applies its assignment.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from headworks.core.cluster.handover import Handover
 from headworks.core.cluster.placement import place
 from headworks.core.cluster.releases import AppView, advance, begin, is_held
 from headworks.core.cluster.view import Cluster
-from headworks.model.assignments import ClusterApp, NodeAssignment, Units
-from headworks.model.placement import Assignments, Here, Node
+from headworks.model.cluster.assignments import ClusterApp, NodeAssignment, Units
+from headworks.model.cluster.placement import Assignments, Here, Node
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now
 from headworks.names import app_of, split_app, split_instance

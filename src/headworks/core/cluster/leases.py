@@ -4,7 +4,7 @@ Such a unit has a lease in the cluster store, and the node that holds it starts 
 lease nothing starts (`dependencies.unmet`), and the reason identifies the holder or reports that the store is
 unavailable. Boot itself kills a run whose lease expires (`hwboot/leases.py`), so nothing here is time-critical.
 
-Called by `fold.py`; `system/nodes/leases/unit_leases.py` reports the events, and `placement.needs_lease` selects the
+Called by `fold.py`; `system/cluster/leases/unit_leases.py` reports the events, and `placement.needs_lease` selects the
 units.
 """
 

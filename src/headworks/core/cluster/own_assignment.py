@@ -3,7 +3,7 @@
 A node makes one change at a time until its state matches the assignment. It rejects assignments from a different store
 history (`refusal`), so that losing or restoring the store never stops running units.
 
-Called by `system/nodes/apps/assignment.py`.
+Called by `system/cluster/apps/assignment.py`.
 """
 
 from __future__ import annotations
@@ -22,10 +22,18 @@ from headworks.core.releases.deployed_apps import release_of
 from headworks.core.releases.upgrade_gate import NOT_STOPPED, is_stopped, unready_services
 from headworks.core.supervision.rollout import HEALTHY
 from headworks.core.supervision.service_hours import closing_after, hours_of
-from headworks.model.assignments import BY, AppAssignment, AppReport, ClusterApp, ClusterRelease, NodeAssignment, Wanted
+from headworks.model.cluster.assignments import (
+    BY,
+    AppAssignment,
+    AppReport,
+    ClusterApp,
+    ClusterRelease,
+    NodeAssignment,
+    Wanted,
+)
+from headworks.model.cluster.placement import Here, Node, may_move
 from headworks.model.events import AssignmentApplied, Requested, UpgradeControlled, UpgradeRequested
-from headworks.model.placement import Here, Node, may_move
-from headworks.model.releases import ASKED_BACK, Deployment, Release
+from headworks.model.releases.releases import ASKED_BACK, Deployment, Release
 from headworks.model.state import Now, Request, State, Status
 from headworks.names import app_of, number_of, split_app
 from headworks.schedules.windows import is_open

@@ -19,7 +19,7 @@ When many nodes disappear together, a network partition is likely, and their ins
 `Assignments.basis` caches the inputs of the last calculation, so a change to one unit among thousands examines only
 that unit. It does not affect the result.
 
-Read next: `model/placement.py` for the types, and `core/apply_config.py` for how a node applies its assignment.
+Read next: `model/cluster/placement.py` for the types, and `core/apply_config.py` for how a node applies its assignment.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from msgspec import Struct
 
 from headworks.core.releases.upgrade_waves import awaited_for, needs
 from headworks.foundation.sizes import size
-from headworks.model.placement import (
+from headworks.model.cluster.placement import (
     NODE_LEASE_S,
     STAYS,
     Assignments,

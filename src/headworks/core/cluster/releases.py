@@ -27,8 +27,8 @@ from msgspec.structs import replace
 from headworks.core.cluster.fleet import unconfirmed_canary
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster
 from headworks.core.releases.release_history import with_result
-from headworks.model.assignments import LATER, ClusterApp, Ended, NodeRollout, Units
-from headworks.model.fleet import is_canary
+from headworks.model.cluster.assignments import LATER, ClusterApp, Ended, NodeRollout, Units
+from headworks.model.cluster.fleet import is_canary
 from headworks.names import app_of
 
 NAMED_MAX = 5  # nodes listed in a message

@@ -16,11 +16,11 @@ from headworks.core.cluster.apply_assignment import full_release
 from headworks.core.draft import Draft
 from headworks.core.releases.deployed_apps import release_of, with_deployed
 from headworks.core.supervision import dependencies
-from headworks.model import bindings
-from headworks.model.assignments import ClusterApp, ClusterRelease
+from headworks.model.cluster.assignments import ClusterApp, ClusterRelease
+from headworks.model.cluster.remote_dependencies import OtherInstance
 from headworks.model.events import RemoteClientsSeen
-from headworks.model.provisions import Client
-from headworks.model.remote_dependencies import OtherInstance
+from headworks.model.recipes import bindings
+from headworks.model.recipes.provisions import Client
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now, State
 

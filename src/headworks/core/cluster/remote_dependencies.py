@@ -7,8 +7,8 @@ An `after` trigger observes such a unit only through the cluster store, even whi
 path, no run fires a trigger twice when a unit moves. `draft.notify_followers` records a run in the same commit as its
 exit, and the record stays until it is published (`reached_stored`).
 
-Called by `fold.py`, `core/scheduling/fire_triggers.py` and `system/nodes/apps/awaited_units.py`. Read next:
-`restart_propagation.py` for `follow`, and `model/remote_dependencies.py` for the types.
+Called by `fold.py`, `core/scheduling/fire_triggers.py` and `system/cluster/apps/awaited_units.py`. Read next:
+`restart_propagation.py` for `follow`, and `model/cluster/remote_dependencies.py` for the types.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from headworks.core.cluster.restart_propagation import newest_run, restart_follo
 from headworks.core.draft import Draft, instances_of, is_running, put_trigger_state, trigger_name
 from headworks.core.releases.release_tasks import run_once
 from headworks.core.supervision import dependencies
+from headworks.model.cluster.remote_dependencies import NodeInstances, OtherInstance, Reached, RemoteUnits, reached_name
 from headworks.model.events import ReachedPublished, RemoteUnitsSeen
 from headworks.model.keys import trigger_state_key
-from headworks.model.remote_dependencies import NodeInstances, OtherInstance, Reached, RemoteUnits, reached_name
+from headworks.model.scheduling.triggers import After, Condition
 from headworks.model.specs import DEPENDS, UnitSpec
 from headworks.model.state import Now, State, Status, TriggerState
-from headworks.model.triggers import After, Condition
 from headworks.names import unit_of
 
 ENDS: tuple[Condition, ...] = ("succeeded", "failed", "completed")  # these remain true when the node is down

@@ -12,12 +12,12 @@ from headworks.core.draft import Draft
 from headworks.core.releases.deployed_apps import from_files, release_of, with_deployed
 from headworks.core.supervision import dependencies
 from headworks.core.supervision.rollout import HEALTHY
-from headworks.model import bindings
-from headworks.model.assignments import ClusterApp
+from headworks.model.cluster.assignments import ClusterApp
 from headworks.model.digests import run_digest
 from headworks.model.events import ReplicaChanged
-from headworks.model.provisions import Client
-from headworks.model.releases import Deployment
+from headworks.model.recipes import bindings
+from headworks.model.recipes.provisions import Client
+from headworks.model.releases.releases import Deployment
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Now, State, Status
 

@@ -4,8 +4,8 @@ Every node records the request at once. Its argument `after_nodes` lists the nod
 services are not stopped while it is present. The restart therefore survives the loss of the client or of any system
 process, and does not need the cluster store, which may be the service being restarted.
 
-`system/nodes/apps/rolling_restarts.py` watches the preceding nodes. `core/supervision/rollout.py` orders the instances
-within a node.
+`system/cluster/apps/rolling_restarts.py` watches the preceding nodes. `core/supervision/rollout.py` orders the
+instances within a node.
 """
 
 from __future__ import annotations

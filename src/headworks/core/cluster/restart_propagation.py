@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from headworks.core.draft import Draft, instances_of, is_running, put_instance, put_trigger_state
 from headworks.core.supervision.dependencies import remote_instances_of
-from headworks.model.remote_dependencies import reached_name
+from headworks.model.cluster.remote_dependencies import reached_name
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, Now, Start, State
 

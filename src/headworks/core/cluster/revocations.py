@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from headworks.core.cluster.apply_assignment import full_release
 from headworks.core.supervision import dependencies
 from headworks.core.supervision.dependencies import UnmetDependency
-from headworks.model import bindings
-from headworks.model.provisions import Client, PendingRevocation, Provision
+from headworks.model.recipes import bindings
+from headworks.model.recipes.provisions import Client, PendingRevocation, Provision
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State, Status
 from headworks.names import app_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from headworks.model.assignments import ClusterRelease
+from headworks.model.cluster.assignments import ClusterRelease
 
 EVERY = "*"
 

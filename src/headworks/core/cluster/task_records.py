@@ -7,7 +7,7 @@ next node adopts them as its own state. The scheduled time at which the first no
 A run that was starting or alive when its node failed has an unknown exit, as after a power failure. `rerun_safe`
 decides whether it is repeated.
 
-Called by `leases.py`; `system/nodes/leases/unit_leases.py` writes and reads the records.
+Called by `leases.py`; `system/cluster/leases/unit_leases.py` writes and reads the records.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from headworks.core.apply_config import rearmed
 from headworks.core.draft import Draft, put_instance, put_request, put_trigger_state, record_event
 from headworks.core.supervision.operator_requests import repeat_unhold
+from headworks.model.cluster.leases import TaskRecord
 from headworks.model.events import RunEnded
-from headworks.model.leases import TaskRecord
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Exit, Instance, Now, Run, Start, State, TriggerState
 

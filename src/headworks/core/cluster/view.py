@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from headworks.model.assignments import (
+from headworks.model.cluster.assignments import (
     AppAssignment,
     AppReport,
     ClusterApp,
@@ -16,7 +16,7 @@ from headworks.model.assignments import (
     NodeReport,
     Wanted,
 )
-from headworks.model.placement import Node
+from headworks.model.cluster.placement import Node
 
 EMPTY_REPORT = NodeReport()
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from headworks.model.health import HealthState
+from headworks.model.health.tree import HealthState
 
 HEADROOM_FRACTION = 0.3  # failure begins when this fraction of the headroom above the limit remains
 HYSTERESIS = 0.02  # hysteresis: a state clears this far below its threshold, to avoid flapping

@@ -9,7 +9,7 @@ from headworks.core.health.compute import compute
 from headworks.core.health.network import network
 from headworks.core.health.readings_over_time import ReadingHistory
 from headworks.core.health.storage import storage
-from headworks.model.health import HealthPart
+from headworks.model.health.tree import HealthPart
 
 
 def machine_parts(history: ReadingHistory) -> list[HealthPart]:

@@ -10,8 +10,8 @@ from collections.abc import Callable
 
 from headworks.core.health.readings_over_time import LINGER_S, RECENT_S, ReadingHistory
 from headworks.foundation.sizes import percent, size
-from headworks.model.health import HealthPart, HealthState, group, part
-from headworks.model.readings import Machine, NetworkInterface
+from headworks.model.health.machine_readings import Machine, NetworkInterface
+from headworks.model.health.tree import HealthPart, HealthState, group, part
 
 NETWORK = "network"
 LOST_RATIO_MAX, LOST_PER_S_MAX = 0.01, 10.0  # both have to be exceeded

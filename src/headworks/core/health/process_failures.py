@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import msgspec
 
 from headworks.foundation.durations import span
-from headworks.model.conditions import Condition, Kind
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.state import Run
 from headworks.names import short
 

@@ -7,8 +7,8 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from headworks.model.health import HealthPart, HealthState
-from headworks.model.readings import Machine
+from headworks.model.health.machine_readings import Machine
+from headworks.model.health.tree import HealthPart, HealthState
 from headworks.model.specs import HealthSettings
 
 T = TypeVar("T")

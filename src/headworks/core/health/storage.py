@@ -6,8 +6,8 @@ from headworks.core.health.levels import level
 from headworks.core.health.readings_over_time import ReadingHistory
 from headworks.foundation.durations import span
 from headworks.foundation.sizes import percent, size
-from headworks.model.health import HealthPart, HealthState, group, part
-from headworks.model.readings import FileSystem, Machine
+from headworks.model.health.machine_readings import FileSystem, Machine
+from headworks.model.health.tree import HealthPart, HealthState, group, part
 
 STORAGE = "storage"
 DISK_MAX = 0.9

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from headworks.foundation.durations import span
 from headworks.foundation.sizes import size
-from headworks.model.conditions import Condition, Kind
-from headworks.model.resource_limits import CgroupUsage, ResourceLimits
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.state import Instance
+from headworks.model.supervision.resource_limits import CgroupUsage, ResourceLimits
 from headworks.names import short, unit_of
 
 OOM_ALERT_S = 600.0  # OOM kills that are closer together share one alert

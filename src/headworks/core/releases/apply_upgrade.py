@@ -29,9 +29,9 @@ from headworks.core.releases.upgrade_waves import changed_units, units_in_wave, 
 from headworks.core.releases.upgrades import begin_queued, name_of, start_tasks, units_of_wave
 from headworks.core.supervision.operator_requests import prune_closed, stop
 from headworks.model import actions as a
-from headworks.model.assignments import BY
+from headworks.model.cluster.assignments import BY
 from headworks.model.keys import deployment_key, release_key
-from headworks.model.releases import Deployment, Release, Rollout, release_id
+from headworks.model.releases.releases import Deployment, Release, Rollout, release_id
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import Now, Status
 

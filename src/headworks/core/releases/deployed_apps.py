@@ -15,10 +15,10 @@ from collections.abc import Iterator, Mapping, Sequence
 import msgspec
 
 from headworks.core.releases.stage_addresses import with_current_members
-from headworks.model import bindings
 from headworks.model.offsite import TASK as BACKUP_TASK
-from headworks.model.provisions import Client
-from headworks.model.releases import OF_FILES, Deployment, Release, release_id, source_label
+from headworks.model.recipes import bindings
+from headworks.model.recipes.provisions import Client
+from headworks.model.releases.releases import OF_FILES, Deployment, Release, release_id, source_label
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
 from headworks.model.state import State
 

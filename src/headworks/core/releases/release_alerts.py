@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from headworks.core.releases.deployed_apps import releases_of
 from headworks.core.releases.upgrades import name_of
-from headworks.model.assignments import ClusterApp, ClusterRelease
-from headworks.model.conditions import FAULTS, Condition, Kind
-from headworks.model.releases import ASKED_BACK, CANCELLED, Deployment
+from headworks.model.cluster.assignments import ClusterApp, ClusterRelease
+from headworks.model.health.conditions import FAULTS, Condition, Kind
+from headworks.model.releases.releases import ASKED_BACK, CANCELLED, Deployment
 from headworks.model.state import State
 
 UNDEPLOYED_S = 86_400.0  # the alert for a failed first deployment expires, because there is no app to remove

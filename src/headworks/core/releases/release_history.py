@@ -14,8 +14,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec import Struct
 
 from headworks.core.releases.deployed_apps import releases_of
-from headworks.model.assignments import ClusterApp, ClusterRelease, Ended, Wanted
-from headworks.model.releases import ASKED_BACK, Deployment
+from headworks.model.cluster.assignments import ClusterApp, ClusterRelease, Ended, Wanted
+from headworks.model.releases.releases import ASKED_BACK, Deployment
 from headworks.model.state import State
 
 KEEP_MIN = 2  # the current release and its rollback target

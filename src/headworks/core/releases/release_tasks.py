@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from headworks.core.releases.deployed_apps import release_of, releases_of, units_of
 from headworks.model.digests import run_digest
-from headworks.model.releases import Deployment, Rollout, is_release_task
+from headworks.model.releases.releases import Deployment, Rollout, is_release_task
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State
 

@@ -11,10 +11,10 @@ from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
 
-from headworks.model.bindings import replica_clients
-from headworks.model.provisions import Client, Provision
+from headworks.model.recipes.bindings import replica_clients
+from headworks.model.recipes.provisions import Client, Provision
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import Address, StageSpec, group_of
+from headworks.model.stage.specs import Address, StageSpec, group_of
 
 _SERVERS = re.compile(r"127\.0\.0\.1[:-]\d+(?:[,-]127\.0\.0\.1[:-]\d+)*")  # in an address or a consumer group
 

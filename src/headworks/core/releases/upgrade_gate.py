@@ -22,8 +22,8 @@ from headworks.core.releases.upgrade_waves import waves
 from headworks.core.supervision import rollout as instance_rollout
 from headworks.core.supervision import standby
 from headworks.core.supervision.renamed_units import running_predecessor
-from headworks.model.assignments import BY
-from headworks.model.releases import Deployment, Rollout
+from headworks.model.cluster.assignments import BY
+from headworks.model.releases.releases import Deployment, Rollout
 from headworks.model.specs import UnitSpec, Upgrade
 from headworks.model.state import Instance, Now, State, Status
 from headworks.names import app_of

@@ -16,11 +16,11 @@ from collections.abc import Iterator, Mapping, Set
 import msgspec
 
 from headworks.core.supervision.renamed_units import successors
+from headworks.model.cluster.placement import same_placement
 from headworks.model.digests import run_digest
-from headworks.model.placement import same_placement
-from headworks.model.releases import is_release_task
+from headworks.model.releases.releases import is_release_task
+from headworks.model.scheduling.triggers import After
 from headworks.model.specs import DEPENDS, UnitSpec
-from headworks.model.triggers import After
 
 Units = Mapping[str, UnitSpec]
 

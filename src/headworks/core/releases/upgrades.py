@@ -41,7 +41,7 @@ from headworks.model.events import (
     UpgradeControlled,
     UpgradeRequested,
 )
-from headworks.model.releases import ASKED_BACK, CANCELLED, Deployment, Rollout, SourceCheck
+from headworks.model.releases.releases import ASKED_BACK, CANCELLED, Deployment, Rollout, SourceCheck
 from headworks.model.state import Instance, Now, Request, Start, State, Status
 from headworks.names import app_of, instance_of
 

@@ -1,8 +1,8 @@
 """Reloads or restarts a service when its files change (`watch:`).
 
-`system/triggers/changed_files.py` reports a digest of a unit's files once they have settled. The last digest is stored,
-so changes made while the system process is down are detected, and a repeated report has no effect. A change creates an
-ordinary request, like `hw reload`, with the same rolling order, result and history.
+`system/scheduling/changed_files.py` reports a digest of a unit's files once they have settled. The last digest is
+stored, so changes made while the system process is down are detected, and a repeated report has no effect. A change
+creates an ordinary request, like `hw reload`, with the same rolling order, result and history.
 
 A run that began after the change has already read the new files. A program that writes its own files would restart
 forever, so `restart: {intensity: …}` also limits these restarts.

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from headworks.core.scheduling.fire_times import Repeating, next_instant
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE
+from headworks.model.scheduling.triggers import Hours
 from headworks.model.state import Instance, Now, RunHistory, Start
-from headworks.model.triggers import Hours
 from headworks.schedules.windows import next_change
 
 LATE_S_MAX = 30.0  # any later, and a scheduled time counts as missed

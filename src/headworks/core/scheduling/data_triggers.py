@@ -24,10 +24,17 @@ from headworks.core.supervision import dependencies
 from headworks.core.supervision.supervise import CheckAgain, supervise
 from headworks.model.actions import ConsumeInput, Decision, RequestStart
 from headworks.model.events import DataArrived
+from headworks.model.scheduling.trigger_input import (
+    EVENTS_TOPIC,
+    INPUT_ITEMS_MAX,
+    InputItem,
+    TriggerInput,
+    WatchedInput,
+    mark,
+)
+from headworks.model.scheduling.triggers import Data, File, InputTrigger, OnStart, Trigger
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, Now, Start, State, TriggerState
-from headworks.model.trigger_input import EVENTS_TOPIC, INPUT_ITEMS_MAX, InputItem, TriggerInput, WatchedInput, mark
-from headworks.model.triggers import Data, File, InputTrigger, OnStart, Trigger
 
 # --- event filtering
 

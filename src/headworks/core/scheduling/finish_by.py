@@ -23,9 +23,9 @@ from headworks.core.scheduling.fire_times import (
 )
 from headworks.foundation.durations import span
 from headworks.model.actions import JudgeFinish
+from headworks.model.scheduling.triggers import After
 from headworks.model.specs import FinishBy, UnitSpec
 from headworks.model.state import Instance, Now, Run, State, TriggerState
-from headworks.model.triggers import After
 from headworks.schedules.zones import zone_info
 
 CLOCK_BACK_S_MAX = 3 * 3600.0  # after a smaller step back, no deadline is evaluated again

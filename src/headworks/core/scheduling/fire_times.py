@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from itertools import islice
 
-from headworks.model.triggers import Cron, Every
+from headworks.model.scheduling.triggers import Cron, Every
 from headworks.schedules import cron_times
 from headworks.schedules.cron_expression import parse
 from headworks.schedules.day_rules import Firing, Schedule, blackout_at, preview

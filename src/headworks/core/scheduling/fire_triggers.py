@@ -45,9 +45,9 @@ from headworks.model.actions import (
     SetCursor,
     StartBookedRun,
 )
+from headworks.model.scheduling.triggers import After, Cron, Data, Every, File, Hours, OnStart, Overlap, StoreChange
 from headworks.model.specs import UnitSpec
 from headworks.model.state import PLATFORM_START, Now, Start, State, TriggerState
-from headworks.model.triggers import After, Cron, Data, Every, File, Hours, OnStart, Overlap, StoreChange
 from headworks.schedules.day_rules import Firing
 
 INSTANTS_MAX = 1000  # per check; the next check covers the rest

@@ -20,9 +20,9 @@ import msgspec
 
 from headworks.core.supervision import restart
 from headworks.model.actions import RequestStart
+from headworks.model.scheduling.triggers import Overlap
 from headworks.model.specs import UnitSpec
 from headworks.model.state import PLATFORM_START, Instance, Now, Run, Start
-from headworks.model.triggers import Overlap
 
 WAITING_STARTS_MAX = 1000  # queue limit of `buffer_all`
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from typing import NamedTuple
 
-from headworks.model.pools import Place, PoolUse
+from headworks.model.scheduling.pools import Place, PoolUse
 from headworks.model.state import Instance, State, Status
 
 UNDECLARED_SLOTS = 1  # for a pool that a deployed app uses but this node's platform.yaml does not declare

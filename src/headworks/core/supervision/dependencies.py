@@ -20,13 +20,13 @@ from msgspec import Struct
 from headworks.core.releases import release_tasks
 from headworks.core.releases.deployed_apps import release_of
 from headworks.core.supervision import renamed_units
+from headworks.model.cluster.placement import same_placement
+from headworks.model.cluster.remote_dependencies import OtherInstance
 from headworks.model.digests import run_digest
-from headworks.model.placement import same_placement
-from headworks.model.provisions import REPLICATED, Binding
-from headworks.model.remote_dependencies import OtherInstance
+from headworks.model.recipes.provisions import REPLICATED, Binding
+from headworks.model.scheduling.triggers import After, Condition, Data, Every, File, Hours, Manual, OnStart
 from headworks.model.specs import DEPENDS, PlatformSpec, UnitSpec
 from headworks.model.state import Dependents, Instance, State, Status, UnitLease
-from headworks.model.triggers import After, Condition, Data, Every, File, Hours, Manual, OnStart
 from headworks.names import on_node
 
 

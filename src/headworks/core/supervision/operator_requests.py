@@ -31,10 +31,10 @@ from headworks.core.supervision.start_blockers import effect_of_pause
 from headworks.model.actions import CloseRequest
 from headworks.model.events import RecordsArchived, Requested, SignalSent
 from headworks.model.keys import instance_key, request_key
+from headworks.model.scheduling.trigger_input import RunInput
+from headworks.model.scheduling.triggers import Cron, Every, Hours, Manual, OnStart, Trigger
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, Now, Pause, Request, Start, State, Status
-from headworks.model.trigger_input import RunInput
-from headworks.model.triggers import Cron, Every, Hours, Manual, OnStart, Trigger
 
 FOLLOWERS_MAX = 5  # followers listed in a result
 NAMED_MAX = 100  # instances listed in a message; the rest are counted

@@ -11,8 +11,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from headworks.core.draft import Draft, change_status, put_instance, record_event
-from headworks.model.proxy import PortAssigned, RunDrained
 from headworks.model.state import Instance, Now
+from headworks.model.supervision.proxy import PortAssigned, RunDrained
 from headworks.names import instance_of
 
 

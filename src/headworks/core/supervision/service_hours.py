@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from headworks.core.scheduling.clock_steps import REWIND_S_MIN, has_run
 from headworks.model.actions import Decision, RecordFirings, RequestStart, ResetTrigger, SetCursor, WithdrawStart
+from headworks.model.scheduling.triggers import Hours
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now, Start, State, TriggerState
-from headworks.model.triggers import Hours
 from headworks.schedules.calendar import Window
 from headworks.schedules.windows import changes, is_open, next_change
 

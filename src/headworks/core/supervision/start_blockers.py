@@ -15,9 +15,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from headworks.core.scheduling.fire_times import instants
+from headworks.model.scheduling.triggers import After, Cron, Data, Every, Hours, InputTrigger, StoreChange, Trigger
 from headworks.model.specs import UnitSpec
 from headworks.model.state import PLATFORM_START, Now, Start, State
-from headworks.model.triggers import After, Cron, Data, Every, Hours, InputTrigger, StoreChange, Trigger
 from headworks.schedules.day_rules import blackout_at, blackout_end
 
 RECHECK_S_MIN = 1.0

@@ -19,7 +19,7 @@ from headworks.errors import Refused
 from headworks.history.database import RowDatabase
 from headworks.history.files.odd_values import ODD_VALUES_OF
 from headworks.history.files.parquet_columns import FITS_DOUBLE, TIME, arrow_type_of, exact_type, field_type_of
-from headworks.model.device_values import example
+from headworks.model.signals.device_values import example
 
 COLUMNS_MAX = 2000
 _SMALL = {FITS_DOUBLE: b"true"}

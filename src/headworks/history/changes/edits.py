@@ -17,8 +17,8 @@ from headworks.history.database import expression, identifier
 from headworks.history.files.journal import Action
 from headworks.history.files.parquet_columns import PRECISION_MAX, arrow_type_of
 from headworks.history.files.row_groups import ANY_KEY
-from headworks.model.field_types import DECIMAL, JSON
-from headworks.model.origin import NODE_SQL
+from headworks.model.cluster.origin import NODE_SQL
+from headworks.model.records.field_types import DECIMAL, JSON
 
 
 class Edit(Protocol):

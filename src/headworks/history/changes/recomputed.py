@@ -25,7 +25,7 @@ from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.row_groups import ANY_TIME, is_within, row_groups, within
 from headworks.history.files.storage import DirectoryStorage, StoredFile
 from headworks.home import Layout
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.log.record_batch import Record
 
 

@@ -19,7 +19,7 @@ from headworks.history.database import identifier
 from headworks.history.files.day_files import by_key_and_time
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.row_groups import ANY_KEY
-from headworks.model.device_values import example
+from headworks.model.signals.device_values import example
 
 RANK_COLUMN = "headworks.rank"  # optional; numbers the records that already shared a key and time, which stay separate
 RANK = identifier(RANK_COLUMN)

@@ -24,7 +24,7 @@ from headworks.history.files.journal import Action, Correction, Journal, undo_di
 from headworks.history.files.parquet_columns import TIME, arrow_type_of
 from headworks.history.files.row_groups import within
 from headworks.history.files.storage import DirectoryStorage
-from headworks.model.field_types import TEXT, parse_type
+from headworks.model.records.field_types import TEXT, parse_type
 
 _WEIGHTED = pa.schema([("key", pa.string()), ("time", TIME), ("weight", pa.int64())])
 _LATER_FIRST = "undo the later changes first; `hw topic history` lists them"

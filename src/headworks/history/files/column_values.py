@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from headworks.model.field_types import FieldType, FieldTypes
+from headworks.model.records.field_types import FieldType, FieldTypes
 from headworks.records.record_runs import RUN_RECORDS_MIN, runs_of
 from headworks.records.sql.rows import headers_column, plain_value
 from headworks.records.sql.statements import ALONE

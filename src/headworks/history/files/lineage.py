@@ -19,7 +19,7 @@ from headworks.foundation import files
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.origin import NO_TOPIC, file_origin
 from headworks.history.files.storage import DirectoryStorage
-from headworks.model.positions import topic_id
+from headworks.model.stage.positions import topic_id
 
 POSITIONS = b"headworks.positions"  # metadata of an original file: [offset, note] by partition
 DATES = b"headworks.dates"  # metadata of a bucket's head: the number of files in each `date=` directory

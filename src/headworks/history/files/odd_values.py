@@ -7,8 +7,8 @@ from decimal import Decimal
 from typing import Any
 
 from headworks.connector_api.fields import NUMBER_KINDS
-from headworks.model.device_values import is_placeholder, number_or_text
-from headworks.model.field_types import BOOLEAN, FieldType
+from headworks.model.records.field_types import BOOLEAN, FieldType
+from headworks.model.signals.device_values import is_placeholder, number_or_text
 
 SUFFIX = "_text"  # of the column with a field's odd values
 ODD_VALUES_OF = b"headworks.odd_values_of"  # metadata of that column: the name of the field's own column

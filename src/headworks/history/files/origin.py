@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pyarrow.parquet as pq
 
-from headworks.model.stages import SHARED, StageSpec, is_topic, without_topic_options
+from headworks.model.stage.specs import SHARED, StageSpec, is_topic, without_topic_options
 
 ORIGIN = b"headworks.origin"  # file metadata
 NO_TOPIC = "(none)"  # the stage changed the records, or had another kind of source

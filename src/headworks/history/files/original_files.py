@@ -11,8 +11,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.history.files.parquet_columns import Columns
-from headworks.model.positions import Position
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import stage_of_group
 from headworks.streams.log.record_batch import Record
 
 RECORDS_MAX = 200_000  # of one file

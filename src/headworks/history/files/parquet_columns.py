@@ -4,7 +4,7 @@ A new column has the declared type of its field, or the narrowest inferred type 
 its values fit. Otherwise it is widened to a type that also holds every value in earlier files, in the last resort to a
 string. Readers that merge the schemas of all files therefore never round a value.
 
-Read next: `column_values.py`, `model/field_types.py`, and `odd_values.py` for `version: 2`.
+Read next: `column_values.py`, `model/records/field_types.py`, and `odd_values.py` for `version: 2`.
 """
 
 from __future__ import annotations
@@ -19,8 +19,7 @@ import pyarrow as pa
 from headworks.errors import Refused
 from headworks.history.files.column_values import ColumnValues
 from headworks.history.files.odd_values import ODD_VALUES_OF, SUFFIX, split_odd_values
-from headworks.model.device_values import is_placeholder
-from headworks.model.field_types import (
+from headworks.model.records.field_types import (
     BOOLEAN,
     DECIMAL,
     FLOAT64,
@@ -33,6 +32,7 @@ from headworks.model.field_types import (
     decimal_digits,
     decimal_type,
 )
+from headworks.model.signals.device_values import is_placeholder
 from headworks.records.sql.rows import text_or_bytes
 from headworks.records.sql.statements import METADATA_COLUMNS
 from headworks.records.typed_records import field_text

@@ -16,7 +16,7 @@ import pyarrow as pa
 
 from headworks.history.files.odd_values import join_odd_values
 from headworks.history.files.parquet_columns import field_type_of, odd_columns
-from headworks.model.field_types import TEXT, FieldType
+from headworks.model.records.field_types import TEXT, FieldType
 from headworks.records.sql.statements import METADATA_COLUMNS
 from headworks.records.typed_records import (
     CACHED_HEADERS_MAX,

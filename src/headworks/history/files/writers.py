@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from headworks.connector_api.claims import TAG
 from headworks.history.files.file_names import RECOMPUTED
 from headworks.history.files.storage import Storage, StoredFile
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.specs import stage_of_group
 
 
 def writer_of(key: str) -> str:

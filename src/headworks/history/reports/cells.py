@@ -7,7 +7,7 @@ from array import array
 from collections.abc import Callable, Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from headworks.model.reports import MeasureSpec
+from headworks.model.history.reports import MeasureSpec
 
 NAMED_KEYS_MAX = 3  # in a note
 SIGNIFICANT_DIGITS, INCREASE_DECIMALS = 12, 7  # the rest is the rounding error of sums and differences

@@ -7,7 +7,6 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks.devices.labels import TopicLabels
 from headworks.history.database import RowDatabase
 from headworks.history.reports.grouping import Grouping
 from headworks.history.reports.ledger import Ledger
@@ -16,7 +15,8 @@ from headworks.history.reports.readings import Readings, StoredDays
 from headworks.history.reports.scanning import Scan
 from headworks.history.reports.summaries import Cache, Summaries
 from headworks.history.reports.table import Table, Tabulation, transformed
-from headworks.model.reports import SHIFT, ReportSpec
+from headworks.model.history.reports import SHIFT, ReportSpec
+from headworks.signals.labels import TopicLabels
 
 
 class History(NamedTuple):

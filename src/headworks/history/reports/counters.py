@@ -1,7 +1,8 @@
 """Turns the readings of a counter into increases. Pure.
 
-Unlike `model/counters.py`, which must decide as each reading arrives, this can revise a guess: if the counter returns
-abruptly to an earlier level, everything in between was a glitch. The steps since such a level are held back until then.
+Unlike `model/signals/counters.py`, which must decide as each reading arrives, this can revise a guess: if the counter
+returns abruptly to an earlier level, everything in between was a glitch. The steps since such a level are held back
+until then.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Generic, Literal, NamedTuple, TypeVar
 
 from headworks.history.files.file_names import DAY_MS
-from headworks.model.reports import MeasureSpec
+from headworks.model.history.reports import MeasureSpec
 
 EXCURSION_MS_MAX = 7 * DAY_MS
 PACE_DAYS = 7  # the pace is the largest step of these earlier UTC days

@@ -14,11 +14,11 @@ import msgspec
 
 from headworks.connector_api.lists.device_lists import unpack
 from headworks.connector_api.lists.titles import normal_title
-from headworks.devices.labels import TopicLabels, label_text
 from headworks.history.reports.readings import KeyFilter
-from headworks.model.devices import Labels
+from headworks.model.history.reports import KEY, SHIFT, ReportSpec
 from headworks.model.label_selectors import fits_labels, read_label
-from headworks.model.reports import KEY, SHIFT, ReportSpec
+from headworks.model.signals.devices import Labels
+from headworks.signals.labels import TopicLabels, label_text
 
 PREFIXES_MAX = 64
 Group = tuple[str, ...]  # a value for each of `Grouping.names`; empty if a device lacks the label

@@ -13,8 +13,8 @@ from headworks.history.reports.series import CounterSeries, Membership, Series
 from headworks.history.reports.series_keys import record_key
 from headworks.history.reports.summaries import Summaries, Summary
 from headworks.history.reports.table import VALUES_MAX
-from headworks.model.devices import Labels
-from headworks.model.reports import ReportSpec
+from headworks.model.history.reports import ReportSpec
+from headworks.model.signals.devices import Labels
 
 KEY_PERIODS_MAX = 10_000_000  # keys times measures times periods
 

@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from headworks.errors import Refused
-from headworks.model.reports import SHIFT, TOTAL, ShiftSpec, period_minutes
+from headworks.model.history.reports import SHIFT, TOTAL, ShiftSpec, period_minutes
 
 MINUTE_MS, DAY_MINUTES = 60_000, 1440
 PERIODS_MAX = 200_000

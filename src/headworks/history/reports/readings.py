@@ -27,8 +27,8 @@ from headworks.history.files.row_groups import ANY_KEY, row_groups, within
 from headworks.history.files.storage import StoredFile
 from headworks.history.reports.series_keys import origins, series_keys
 from headworks.history.snapshot import ArchiveSnapshot
-from headworks.model.origin import NODE_LABEL
-from headworks.model.reports import MeasureSpec
+from headworks.model.cluster.origin import NODE_LABEL
+from headworks.model.history.reports import MeasureSpec
 
 LABELS = "labels"  # the column with a JSON array of the label fields; those of the measures are numbered
 _QUALITY, _ORIGIN = "quality", "headworks.origin"

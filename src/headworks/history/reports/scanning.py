@@ -17,7 +17,7 @@ from headworks.history.reports.periods import Grid
 from headworks.history.reports.readings import day_span
 from headworks.history.reports.series import MEMORY_MS
 from headworks.history.reports.summaries import Run, Summaries, is_good
-from headworks.model.reports import ReportSpec
+from headworks.model.history.reports import ReportSpec
 
 CONTEXT_MS = MEMORY_MS + EXCURSION_MS_MAX + (PACE_DAYS + 2) * DAY_MS  # beyond a range, in which a reading can affect it
 _QUALITY, _VALUE = ":quality", ":value"  # no label has such a name

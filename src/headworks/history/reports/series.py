@@ -14,7 +14,7 @@ from headworks.history.reports.cells import Totals
 from headworks.history.reports.counters import EXCURSION_MS_MAX, Counter, Reading, Rise, Step
 from headworks.history.reports.periods import Grid
 from headworks.history.reports.summaries import Run, is_good
-from headworks.model.reports import MEMORY_S, MeasureSpec
+from headworks.model.history.reports import MEMORY_S, MeasureSpec
 
 MEMORY_MS = MEMORY_S * 1000
 NEVER_MS = 2**62

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headworks.model.origin import NODE_HEADER
+from headworks.model.cluster.origin import NODE_HEADER
 
 _SEPARATOR = "\0\n"
 _ORIGIN = f'[{{,]"{NODE_HEADER}":"(?P<node>[^"]*)"'  # in the JSON of the headers, where other quotes are escaped

@@ -24,7 +24,7 @@ from headworks.history.reports.counters import ELAPSED_MS_MIN, Reading
 from headworks.history.reports.periods import MINUTE_MS
 from headworks.history.reports.readings import LABELS, KeyFilter, Readings, StoredDays, day_span
 from headworks.history.reports.series_keys import record_key
-from headworks.model.reports import MeasureKind, MeasureSpec
+from headworks.model.history.reports import MeasureKind, MeasureSpec
 
 CACHED_RUNS_MAX = 250_000  # of one day
 REREAD_DAYS_MAX = 4

@@ -10,7 +10,6 @@ from typing import Any, Literal, NamedTuple
 import duckdb
 import pyarrow as pa
 
-from headworks.devices.search import natural
 from headworks.errors import Refused
 from headworks.foundation.durations import span
 from headworks.foundation.sizes import pluralize
@@ -19,7 +18,8 @@ from headworks.history.files.parquet_columns import TIME
 from headworks.history.reports.cells import Totals
 from headworks.history.reports.grouping import Group
 from headworks.history.reports.periods import Cell, Grid
-from headworks.model.reports import KEY, SHIFT, ReportSpec
+from headworks.model.history.reports import KEY, SHIFT, ReportSpec
+from headworks.signals.search import natural
 
 VALUES_MAX = 2_000_000  # rows times measures
 IN_PROGRESS, GAP = "in progress", "gap in the history"

@@ -9,7 +9,7 @@ from typing import Any
 
 from headworks.host.cgroups.delegation import subtree_of
 from headworks.host.cgroups.interface_files import read_fields, read_number
-from headworks.model.resource_limits import CPU_PERIOD_S, CgroupUsage, ResourceLimits
+from headworks.model.supervision.resource_limits import CPU_PERIOD_S, CgroupUsage, ResourceLimits
 
 _PERIOD_US = round(CPU_PERIOD_S * 1e6)
 

@@ -23,7 +23,7 @@ from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
 from headworks.host.containers.pins import read_pins, release_images, write_pins
 from headworks.host.containers.podman import Podman, run_tool, tool_environment
-from headworks.model.containers import ImageReference
+from headworks.model.supervision.containers import ImageReference
 from headworks.native.files import open_descriptor
 from headworks.native.locks import lock_file
 

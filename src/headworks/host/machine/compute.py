@@ -15,7 +15,7 @@ from pathlib import Path
 
 from headworks.errors import Unavailable
 from headworks.host.machine import control_groups
-from headworks.model.readings import LimitedResource, Memory, Pressure, Processors
+from headworks.model.health.machine_readings import LimitedResource, Memory, Pressure, Processors
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _BUSY = (0, 1, 2, 5, 6, 7)  # user, nice, system, interrupts, soft interrupts, stolen by the hypervisor

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from headworks.foundation.procfs import Mount, mounts
 from headworks.host.cgroups.interface_files import read_fields, read_number, read_value
-from headworks.model.readings import LimitedResource, Memory
+from headworks.model.health.machine_readings import LimitedResource, Memory
 
 UNLIMITED = 1 << 60  # cgroup v1 reports no limit as a huge number
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 import headworks
-from headworks.model.inventory import Capability, Inventory, InventoryDisk, InventoryInterface
+from headworks.model.cluster.inventory import Capability, Inventory, InventoryDisk, InventoryInterface
 from headworks.native import IS_LINUX
 from headworks.native.machine import cpu_count, memory_bytes
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from headworks.errors import Error
 from headworks.host.machine.storage import FileSystems
-from headworks.model.readings import Machine
+from headworks.model.health.machine_readings import Machine
 from headworks.native import IS_LINUX
 
 if IS_LINUX:

@@ -10,7 +10,7 @@ import socket
 import struct
 from collections.abc import Iterator
 
-from headworks.model.readings import NetworkInterface
+from headworks.model.health.machine_readings import NetworkInterface
 
 _GET_LINKS, _NEW_LINK, _DONE, _ERROR = 18, 16, 3, 2
 _REQUEST_ALL = 0x301

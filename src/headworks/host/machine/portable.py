@@ -8,8 +8,8 @@ from typing import Any, NoReturn
 
 from headworks.errors import Unavailable
 from headworks.foundation.procfs import Mount
-from headworks.model.inventory import InventoryDisk, InventoryInterface
-from headworks.model.readings import Memory, NetworkInterface, Processors
+from headworks.model.cluster.inventory import InventoryDisk, InventoryInterface
+from headworks.model.health.machine_readings import Memory, NetworkInterface, Processors
 from headworks.native import SYSTEM_NAME, machine_usage
 from headworks.native.files import file_system_status
 from headworks.native.machine import cpu_count, memory_bytes

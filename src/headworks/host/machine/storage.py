@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Generic, NamedTuple, TypeVar
 
 from headworks.foundation.procfs import Mount, mount_of, mounts
-from headworks.model.readings import FileSystem
+from headworks.model.health.machine_readings import FileSystem
 from headworks.native import IS_LINUX
 from headworks.native.files import FileSystemStatus, file_system_status
 

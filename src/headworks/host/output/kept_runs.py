@@ -1,7 +1,7 @@
 """Kept runs, whose output and reports a user has exempted from retention.
 
 The file `kept/12.jsonl` in an instance's directory marks run #12 and holds its output as JSON lines, out of reach of
-`logs: {keep}` and the disk limit. `system/unit_data/reports.py` retains the reports of such runs.
+`logs: {keep}` and the disk limit. `system/unit_data/unit_reports.py` retains the reports of such runs.
 
 Written by `system/api/monitoring/disk.py` and read by `reader.py`.
 """

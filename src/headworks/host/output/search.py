@@ -15,7 +15,7 @@ from msgspec import Struct
 from headworks.errors import Refused
 from headworks.host.output.pages import LogLine, page_before, shape
 from headworks.host.output.reader import LogQuery
-from headworks.model.merged_response import MergedResponse
+from headworks.model.cluster.merged_response import MergedResponse
 
 TIME_BUDGET_S = 0.5  # no further instance is started after this time
 LINES_MAX = 100  # of one instance

@@ -5,7 +5,7 @@ A search through gigabytes, or a slow regular expression, must not block the sys
 length and a MessagePack list of lines. `null` marks the end of the existing lines. In follow mode, new lines come after
 it, with an empty list as a keepalive.
 
-The process exits when its stdin or stdout is closed. Started by `system/api/history/output.py`; the client is
+The process exits when its stdin or stdout is closed. Started by `system/api/logs/output.py`; the client is
 `client/node_output.py`.
 """
 

@@ -22,8 +22,8 @@ from headworks.host.releases.build_records import NO_DIRECTORY, build_directory,
 from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.shared_sources import is_kept
 from headworks.host.releases.sources import APP_FILES, ENVIRONMENT
-from headworks.model.conditions import Condition
 from headworks.model.escaping import escape
+from headworks.model.health.conditions import Condition
 
 STALE = "moved"  # the error code for a release that must be rebuilt first
 DEPTH_MAX = 2  # of dependency directories in a release, such as `backend/.venv`

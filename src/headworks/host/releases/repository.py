@@ -17,8 +17,8 @@ from pathlib import Path
 from headworks.errors import Error
 from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder
-from headworks.model.conditions import Condition
 from headworks.model.escaping import escape
+from headworks.model.health.conditions import Condition
 
 BRANCH = "main"
 HOOKS = ("pre-receive", "post-receive")

@@ -25,7 +25,7 @@ import msgspec
 from headworks.errors import Refused
 from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder
-from headworks.model.conditions import Condition, Kind
+from headworks.model.health.conditions import Condition, Kind
 from headworks.native.accounts import effective_uid
 from headworks.native.locks import lock_file, open_lock
 

@@ -31,7 +31,7 @@ from headworks.foundation import files
 from headworks.foundation.sizes import size
 from headworks.host import systemd
 from headworks.host.volumes.devices import LogicalVolume, LoopImage, run_tool
-from headworks.model.volumes import SIZE_BYTES_MAX, SIZE_BYTES_MIN, VolumeSpec, is_volume_name
+from headworks.model.supervision.volumes import SIZE_BYTES_MAX, SIZE_BYTES_MIN, VolumeSpec, is_volume_name
 from headworks.names import short
 from headworks.native.files import open_descriptor
 from headworks.native.locks import lock_file

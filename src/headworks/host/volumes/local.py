@@ -29,7 +29,7 @@ from headworks.host.volumes.contents import processes_using
 from headworks.host.volumes.devices import run_tool
 from headworks.model.specs import UnitSpec
 from headworks.model.state import State
-from headworks.model.volumes import DATA_SUFFIX, SUFFIX, VolumeSpec, is_volume_name, volume_path
+from headworks.model.supervision.volumes import DATA_SUFFIX, SUFFIX, VolumeSpec, is_volume_name, volume_path
 from headworks.names import short
 from headworks.native.files import set_owner
 

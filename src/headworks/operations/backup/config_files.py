@@ -19,7 +19,7 @@ from headworks.connector_api.declaration import file_path
 from headworks.foundation.sizes import size
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.model.state import State
 from headworks.native.files import is_program
 from headworks.operations.backup.archive import Archive

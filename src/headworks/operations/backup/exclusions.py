@@ -24,7 +24,7 @@ from headworks.native.files import is_artifact
 from headworks.nodes import topic_location
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.selection import TOPS
-from headworks.system.nodes.store.store_location import read_store_location
+from headworks.system.cluster.store.store_location import read_store_location
 
 
 class Exclusions:

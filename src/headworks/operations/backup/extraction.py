@@ -19,8 +19,8 @@ from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
 from headworks.model.limits import NAME
-from headworks.model.provisions import ACCOUNT_NAME_MAX, PLACEHOLDERS
-from headworks.model.volumes import is_volume_name, volume_path
+from headworks.model.recipes.provisions import ACCOUNT_NAME_MAX, PLACEHOLDERS
+from headworks.model.supervision.volumes import is_volume_name, volume_path
 from headworks.names import app_of, short
 from headworks.native import IS_LINUX
 from headworks.operations.backup.report import Report

@@ -9,7 +9,7 @@ from pathlib import Path
 from headworks.connector_api.registry import TARGETS, connector_by_prefix, local_path
 from headworks.errors import Error
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import stage_in
+from headworks.model.stage.specs import stage_in
 from headworks.names import short
 from headworks.operations.backup.report import UNSAVED_TARGET, Report
 from headworks.system.runs.spawn_request import Installation, expand

@@ -35,7 +35,7 @@ from headworks.host.data_directories import DataDirectory
 from headworks.model.codec import decode_state
 from headworks.model.keys import OUTBOX, RESERVED_PREFIXES
 from headworks.model.limits import NAME
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.releases.releases import OF_PLATFORM
 from headworks.model.state import State
 from headworks.operations.backup.archive import CHUNK_BYTES, Archive
 from headworks.operations.backup.config_files import save_config

@@ -1,4 +1,4 @@
-"""Checks that read the platform's list of conditions (`model/conditions.py`)."""
+"""Checks that read the platform's list of conditions (`model/health/conditions.py`)."""
 
 from __future__ import annotations
 

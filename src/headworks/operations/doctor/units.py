@@ -22,7 +22,7 @@ from headworks.home import Layout
 from headworks.host.releases.defects import find_defect
 from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.repository import repository_fault
-from headworks.model.proxy import PORT_VARIABLE
+from headworks.model.supervision.proxy import PORT_VARIABLE
 from headworks.names import short, unit_of
 from headworks.operations.applied_files import layers_of
 from headworks.operations.doctor import CheckedPlatform, Problem

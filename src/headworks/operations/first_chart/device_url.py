@@ -15,7 +15,7 @@ from headworks.connector_api.declaration import Connector
 from headworks.connector_api.registry import SOURCES, connector_by_prefix, parse_address
 from headworks.connector_api.servers import file_name
 from headworks.errors import Refused
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 URL_CHARS_MAX = 2000
 _PASSWORD = re.compile(r"(?P<before>[^/?]*//[^:/?#@]*:)(?P<password>[^/?#]+)(?P<after>@[^/?@]*(?:[/?].*)?)")

@@ -28,7 +28,7 @@ from headworks.connector_api.lists.device_lists import unpack
 from headworks.connector_api.registry import SOURCES, parse_address
 from headworks.errors import Error, NotFound, Refused
 from headworks.foundation import installer
-from headworks.model.secrets import next_version
+from headworks.model.access.secrets import next_version
 from headworks.native.private_directories import make_private_directory
 from headworks.operations.extra_packages import install_extras
 from headworks.operations.first_chart.device_url import DeviceUrl, parse_url, without_passwords
@@ -36,11 +36,11 @@ from headworks.operations.first_chart.panels import FirstReading, choose_charts
 from headworks.operations.first_chart.platform_text import ARCHIVE, StageDraft, platform_text
 from headworks.operations.first_chart.tag_lists import discovered_list, given_list, plain_text
 from headworks.operations.listener import Reporter
-from headworks.operations.pipeline_tests.working_copy import WorkingCopy
 from headworks.operations.platform_start import home_mode
 from headworks.operations.topics.source_sample import sample_source
-from headworks.stage.devices.background_source import first_few
+from headworks.operations.working_copy import WorkingCopy
 from headworks.stage.offline.runner import OfflineStage, Output, Runner, stage_process
+from headworks.stage.signals.background_source import first_few
 from headworks.stage.transforms.field_proposal import ProposedFields, proposed_fields
 from headworks.streams.log.record_batch import Record
 

@@ -21,7 +21,7 @@ from headworks.connector_api.lists.names import NAME_CHARS_MAX, identifier
 from headworks.connector_api.lists.reading import read_list
 from headworks.errors import Refused
 from headworks.foundation.spreadsheet_text import escape_formula
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 
 TEXT_CHARS_MAX = {"description": 200, "unit": UNIT_CHARS_MAX}  # the optional columns, the least important first
 FREE_NAME_CHARS_MAX = 100

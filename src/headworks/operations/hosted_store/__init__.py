@@ -4,5 +4,5 @@ An ensemble never changes its members. Replacing a member, the engine, the versi
 and moves the store there, so all of them rely on one atomic step, `store/move.py`.
 
     hosting.py  `hw store host`
-    dump.py     the snapshot for backups and for `system/nodes/store/store_recovery.py`
+    dump.py     the snapshot for backups and for `system/cluster/store/store_recovery.py`
 """

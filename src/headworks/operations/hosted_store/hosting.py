@@ -16,7 +16,7 @@ from headworks.config.recipes.replication import address_of_store
 from headworks.config.store_address import missing_client
 from headworks.errors import Refused, Unavailable
 from headworks.host.procedures import Record, journal_file
-from headworks.model.replication import Definition
+from headworks.model.cluster.replication import Definition
 from headworks.operations.hosted_store.tenants import move_tenants, tenants
 from headworks.operations.procedures import Procedure
 from headworks.operations.services import replicated

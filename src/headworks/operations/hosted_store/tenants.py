@@ -22,7 +22,7 @@ from headworks.config.recipes.pins import admin_secret
 from headworks.config.recipes.replication import address_of_store
 from headworks.config.secrets import read_secret
 from headworks.errors import Unavailable
-from headworks.model.replication import Definition
+from headworks.model.cluster.replication import Definition
 from headworks.operations.services import replicated
 
 REQUEST_TIMEOUT_S = 10.0

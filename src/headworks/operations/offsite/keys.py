@@ -18,8 +18,8 @@ from headworks.config.secret_files import SecretFiles
 from headworks.config.secrets import read_secret
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.host.offsite_status import BackupStatus, Keyring, KitStatus, read_status, write_status
+from headworks.model.access.secrets import next_version
 from headworks.model.offsite import OffsiteSettings, offsite_settings
-from headworks.model.secrets import next_version
 from headworks.operations.backup.writing import stored_state
 from headworks.operations.offsite.catalog import Catalog, generation_of
 from headworks.operations.offsite.kit import Kit, Offsite, from_kit_alone, offsite_of

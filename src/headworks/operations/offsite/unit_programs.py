@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from headworks.config.reading.applied_from import applied_from
 from headworks.errors import Error, NotFound
 from headworks.home import Layout
-from headworks.model.bindings import provisions_of
+from headworks.model.recipes.bindings import provisions_of
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.names import short
 from headworks.operations.backup.config_files import CONFIG

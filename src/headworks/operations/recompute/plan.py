@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from headworks.connector_api.registry import SOURCES, TARGETS, parse_address, shown_address
 from headworks.errors import NotFound, Refused
-from headworks.model.stage_graph import downstream, reachable
-from headworks.model.stages import StageSpec, without_topic_options
+from headworks.model.stage.graph import downstream, reachable
+from headworks.model.stage.specs import StageSpec, without_topic_options
 from headworks.records.sql.state import LAST_OUTPUT
 from headworks.records.sql.statements import state_references
 from headworks.stage.recompute.messages import Job, Uncorrected

@@ -16,8 +16,8 @@ from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation import files
 from headworks.history.archives import archive_stages, corrected_periods
 from headworks.host.procedures import Record, journal_file, read_record
-from headworks.model.stage_graph import reachable
-from headworks.model.stages import Address, StageSpec, group_of, stage_in
+from headworks.model.stage.graph import reachable
+from headworks.model.stage.specs import Address, StageSpec, group_of, stage_in
 from headworks.names import short
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.procedures import Procedure, Progress
@@ -28,8 +28,8 @@ from headworks.operations.topics.edited_stage import edit_notice
 from headworks.operations.topics.stage_replay import find_stage, process_options
 from headworks.stage.recompute.messages import Archive
 from headworks.stage.recompute.ranges import TimeRange
-from headworks.system import stage_history
 from headworks.system.runs.spawn_request import Installation, expand
+from headworks.system.stage import history as stage_history
 
 NAME = "recompute"
 COMPUTING, REPLACING = "computing", "replacing"

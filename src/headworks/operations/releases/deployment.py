@@ -37,10 +37,10 @@ from headworks.host.releases.shared_paths import adopt, reconcile
 from headworks.host.releases.shared_sources import is_kept, kept_source, pins_file, read_note
 from headworks.host.releases.signatures import checked_archive
 from headworks.model.changes import SettingChange
-from headworks.model.placement import Node
-from headworks.model.releases import Release
-from headworks.model.routes import public_urls
+from headworks.model.cluster.placement import Node
+from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.supervision.routes import public_urls
 from headworks.nodes.identity import load
 from headworks.operations.listener import Listener
 from headworks.operations.releases.installations import installation_of

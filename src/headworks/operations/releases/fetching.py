@@ -1,7 +1,7 @@
 """Fetches a release from another node and prepares it locally, so that its units can move here at any time.
 
 The source must match the digest in the cluster store, and is then built and tested like any release. Boot starts this
-job for the system process (`system/nodes/apps/release_fetch.py`). Its output goes to `runtime/deployments/APP/log`.
+job for the system process (`system/cluster/apps/release_fetch.py`). Its output goes to `runtime/deployments/APP/log`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from headworks.home import Layout, apps_directory
 from headworks.host.releases.folders import SIGNATURE, AppFolder
 from headworks.host.releases.shared_sources import ARCHIVE, NOTE, SourceNote
 from headworks.host.releases.signatures import checked_archive
-from headworks.model.assignments import FetchTask
+from headworks.model.cluster.assignments import FetchTask
 from headworks.nodes.download import download
 from headworks.nodes.identity import Identity, Peer, load
 from headworks.operations.listener import Listener

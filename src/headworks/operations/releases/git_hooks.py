@@ -32,7 +32,7 @@ from headworks.exit_codes import Exit
 from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
 from headworks.model.limits import RELEASE
-from headworks.model.releases import Release
+from headworks.model.releases.releases import Release
 from headworks.names import short_names
 from headworks.native.locks import lock_file
 from headworks.operations.listener import Listener

@@ -18,7 +18,7 @@ from headworks.client import Client
 from headworks.errors import NotFound, Refused
 from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder
-from headworks.model.installations import Installation
+from headworks.model.releases.installations import Installation
 
 VARIABLES_MAX, VALUE_MAX = 200, 4096
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)

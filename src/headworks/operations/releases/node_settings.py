@@ -18,7 +18,7 @@ from headworks.config.secrets import referenced_secrets
 from headworks.connector_api.lists.node_lists import assigned_nodes
 from headworks.core.releases.upgrade_waves import needs
 from headworks.errors import Refused
-from headworks.model.releases import is_release_task
+from headworks.model.releases.releases import is_release_task
 from headworks.model.specs import PlatformSpec, UnitSpec
 
 

@@ -49,7 +49,7 @@ from headworks.host.releases.folders import AppFolder, ReleaseFolder, remove_int
 from headworks.host.releases.shared_sources import SourceNote, is_kept, keep_source, pins_file
 from headworks.host.releases.sources import Manifest, copy_source, digest_of
 from headworks.model.limits import RELEASE
-from headworks.model.releases import Release
+from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.operations.extra_packages import install_extras
 from headworks.operations.images import pull_images

@@ -12,7 +12,7 @@ from headworks.errors import Refused
 from headworks.host.releases.ignored_files import ignored_paths, is_in_work_tree
 from headworks.host.releases.sources import Manifest
 from headworks.model.escaping import escape
-from headworks.model.installations import Installation
+from headworks.model.releases.installations import Installation
 from headworks.model.specs import UnitSpec
 
 NAMES_SHOWN_MAX = 5

@@ -10,6 +10,6 @@
 
 `upgrade_notes.py` and `older_command.py` report the units that an update affects.
 
-`host/launcher.py` selects the version to run, and `system/nodes/fleet/version_convergence.py` finds nodes that lag
+`host/launcher.py` selects the version to run, and `system/cluster/fleet/version_convergence.py` finds nodes that lag
 behind.
 """

@@ -21,7 +21,7 @@ from pathlib import Path
 from headworks.errors import Error, Refused
 from headworks.foundation import files
 from headworks.host.processes import is_running
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.releases.releases import OF_PLATFORM
 from headworks.operations.self_update import installation, packages
 from headworks.operations.self_update.installation import COMPLETE, CURRENT, INTERPRETER, VERSIONS
 

@@ -32,7 +32,7 @@ from headworks.exit_codes import Exit
 from headworks.foundation import files
 from headworks.foundation.control_characters import one_line
 from headworks.host.procedures import UPDATE, UPDATE_APP, Record, UpdateTarget, journal_file, read_record, target_file
-from headworks.model.fleet import is_canary
+from headworks.model.cluster.fleet import is_canary
 from headworks.names import EVERY
 from headworks.operations.listener import Listener
 from headworks.operations.procedures import Procedure, Progress
@@ -103,7 +103,7 @@ def abort_update(client: Client, show: Progress) -> None:
 
 
 def catch_up(listener: Listener, client: Client, *names: str) -> int:
-    """The job that `system/nodes/fleet/version_convergence.py` starts."""
+    """The job that `system/cluster/fleet/version_convergence.py` starts."""
     return update_nodes(client, "", names, UpdateOptions(), listener.step)[1]
 
 

@@ -22,7 +22,7 @@ from headworks.errors import Error, NotFound, Refused
 from headworks.foundation import files
 from headworks.host.releases.build_commands import BuildContext, BuildLog, run_command
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.releases.releases import OF_PLATFORM
 from headworks.nodes.setup_files import BUNDLE_SUFFIX, check_bundle
 from headworks.operations.releases.build_account import BuildAccount, build_environment
 from headworks.operations.self_update.packages import (

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.releases.releases import OF_PLATFORM
 from headworks.operations.self_update.packages import requirements, wheel_identity
 
 

@@ -17,7 +17,7 @@ from headworks.errors import Error
 from headworks.foundation import files
 from headworks.host import launcher
 from headworks.host.boot_process import system_argv
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.releases.releases import OF_PLATFORM
 from headworks.native.files import O_NONBLOCK, open_descriptor
 from headworks.operations.self_update.packages import inspect_python, installed
 from headworks.operations.self_update.upgrade_notes import own_notes

@@ -26,7 +26,7 @@ from headworks.foundation import files
 from headworks.foundation.installer import OWNED_FILE
 from headworks.host.empty_files import was_emptied
 from headworks.host.unit_python import MADE_BY_UPGRADE
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.releases.releases import OF_PLATFORM
 
 DEVELOPMENT_EXTRAS = frozenset({"mutate", "test"})
 SCRIPTS = "bin"

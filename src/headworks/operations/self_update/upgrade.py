@@ -38,7 +38,7 @@ from headworks.host.platform_versions import (
 )
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
 from headworks.host.unit_python import is_made_for_us
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.releases.releases import OF_PLATFORM
 from headworks.operations.extra_packages import applied_extras, require_extras
 from headworks.operations.listener import Reporter
 from headworks.operations.releases.build_account import check_owner

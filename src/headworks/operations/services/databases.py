@@ -9,7 +9,7 @@ from typing import IO, Any
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.errors import Error, NotFound, Refused
 from headworks.home import Layout
-from headworks.model.provisions import PLACEHOLDERS, Client
+from headworks.model.recipes.provisions import PLACEHOLDERS, Client
 from headworks.model.state import State
 from headworks.names import short
 from headworks.system.runs.data_hooks import hook_process, published_installation

@@ -24,7 +24,7 @@ from headworks.errors import Error
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.service_data import OLD_DATA_INFIX, data_root
-from headworks.model.replication import Definition, ReplicaMember
+from headworks.model.cluster.replication import Definition, ReplicaMember
 from headworks.nodes import identity
 from headworks.operations.extra_packages import install_extras
 from headworks.operations.services import packages, removal

@@ -9,9 +9,9 @@ from pathlib import Path
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.secret_files import SecretFiles
 from headworks.errors import Error
-from headworks.model import bindings
-from headworks.model.provisions import PLACEHOLDERS, Client, Provision
-from headworks.model.releases import OF_FILES, OF_PLATFORM
+from headworks.model.recipes import bindings
+from headworks.model.recipes.provisions import PLACEHOLDERS, Client, Provision
+from headworks.model.releases.releases import OF_FILES, OF_PLATFORM
 from headworks.model.specs import UnitSpec
 from headworks.names import app_of, short
 

@@ -19,8 +19,8 @@ from headworks.client.responses import ReplicatedServices
 from headworks.config.recipes.definitions import BACKUP_SOURCE_FILE, read_definitions, read_record, write_record
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.exit_codes import Exit
-from headworks.model import provisions
-from headworks.model.replication import Definition, ServiceHealth
+from headworks.model.cluster.replication import Definition, ServiceHealth
+from headworks.model.recipes import provisions
 from headworks.nodes import topic_location
 from headworks.operations.services import conda, maven
 

@@ -27,7 +27,7 @@ from headworks.errors import Error, Refused, Unavailable
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
 from headworks.host.service_data import upgrade_file
-from headworks.model.bindings import clients_of
+from headworks.model.recipes.bindings import clients_of
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.names import EVERY, short
 from headworks.operations.applied_files import edited, note_files

@@ -22,8 +22,8 @@ from headworks.connector_api.fields import TIMESTAMPTZ
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
-from headworks.model.device_values import parse_time, parse_zone
-from headworks.model.field_types import TEXT
+from headworks.model.records.field_types import TEXT
+from headworks.model.signals.device_values import parse_time, parse_zone
 from headworks.model.specs import DEFAULT_RETENTION_S, TopicSpec
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.listener import Reporter

@@ -12,7 +12,7 @@ from headworks.errors import Error, NotFound
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.names import short
 from headworks.operations.applied_files import changed_files
-from headworks.operations.pipeline_tests.working_copy import WorkingCopy, has_app, load_platform, with_app
+from headworks.operations.working_copy import WorkingCopy, has_app, load_platform, with_app
 
 
 def edited_copy(home: Path, applied: PlatformSpec, name: str, file: str | None) -> WorkingCopy:

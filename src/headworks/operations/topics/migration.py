@@ -1,7 +1,7 @@
 """`hw topic migrate`: checks, pauses the topics, copies them, and switches the cluster to Kafka.
 
 Before the commit, an interruption resumes the embedded broker and the next attempt starts over. After it, the nodes
-switch without the command. Read next: `streams/hosted/migration.py`, `system/nodes/topics/hosted_topics.py`.
+switch without the command. Read next: `streams/hosted/migration.py`, `system/cluster/topics/hosted_topics.py`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.foundation.sizes import size
 from headworks.home import Layout
 from headworks.host.procedures import Record, journal_file
-from headworks.model.replication import Definition, ReplicaMember
+from headworks.model.cluster.replication import Definition, ReplicaMember
 from headworks.native.locks import lock_file
 from headworks.nodes import topic_location
 from headworks.nodes.topic_location import HostedKafka

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.specs import stage_of_group
 from headworks.operations.topics.records import follow_records
 from headworks.stage.kafka import notes
 from headworks.streams.client import dead_letters

@@ -9,7 +9,7 @@ from typing import cast
 
 from headworks.connector_api.registry import SOURCES, parse_address, shown_address
 from headworks.errors import Refused
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.assemble import routes_of, source_of
 from headworks.stage.interface import Preview, Previewable
 

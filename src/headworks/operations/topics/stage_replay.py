@@ -18,8 +18,8 @@ from headworks.connector_api.registry import SOURCES, parse_address, parse_with_
 from headworks.connector_api.table_targets import is_table_pattern
 from headworks.errors import Error, NotFound, Refused, from_dict
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stage_graph import reachable
-from headworks.model.stages import StageSpec, stage_in
+from headworks.model.stage.graph import reachable
+from headworks.model.stage.specs import StageSpec, stage_in
 from headworks.names import short
 from headworks.native.accounts import account_named, account_of, effective_uid, groups_of
 from headworks.operations.applied_spec import applied_spec
@@ -28,8 +28,8 @@ from headworks.operations.platform_zone import PlatformZone
 from headworks.operations.topics.positions import parse_position
 from headworks.records.sql.statements import state_references
 from headworks.stage.replay import LATEST, STORED, Outcome, Replay
-from headworks.system import stage_history
 from headworks.system.runs.spawn_request import Installation, expand
+from headworks.system.stage import history as stage_history
 
 WAIT_S = 10.0
 

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, TypeVar
 
-from headworks.model.device_values import NUMERIC, compared_number, example, is_placeholder, number_or_text
-from headworks.model.field_types import TEXT, FieldTypes
+from headworks.model.records.field_types import TEXT, FieldTypes
+from headworks.model.signals.device_values import NUMERIC, compared_number, example, is_placeholder, number_or_text
 from headworks.records.sql.functions import NUMERIC_AGGREGATES, TIME_WEIGHTED_AVG
 
 _TOKEN = re.compile(

@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import Any
 
-from headworks.model.device_values import DECIMAL, NUMERIC, compared_number, is_placeholder
+from headworks.model.signals.device_values import DECIMAL, NUMERIC, compared_number, is_placeholder
 from headworks.records.sql.syntax import Expression, Relation, aliases_in, with_operands
 from headworks.records.sql.text import tokens_of
 

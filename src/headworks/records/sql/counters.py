@@ -2,7 +2,7 @@
 
 SQLite may evaluate a call several times for one record, so the function never changes the state that it reads.
 
-Read next: `model/counters.py` for the arithmetic; `state.py`, which numbers the calls.
+Read next: `model/signals/counters.py` for the arithmetic; `state.py`, which numbers the calls.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from collections.abc import Mapping, Sequence
 from math import inf
 from typing import Any
 
-from headworks.model.counters import CounterLimits, CounterState, Reading, Step, advance, advance_resetting
-from headworks.model.device_values import compared_number, example, is_placeholder
+from headworks.model.signals.counters import CounterLimits, CounterState, Reading, Step, advance, advance_resetting
+from headworks.model.signals.device_values import compared_number, example, is_placeholder
 from headworks.records.event_order import is_late
 from headworks.records.sql.state import COUNTER_DELTA, RESETS
 

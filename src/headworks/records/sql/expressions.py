@@ -15,7 +15,7 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import Any, NamedTuple, TypeAlias
 
-from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, INT64, TEXT, FieldType, decimal_type, fits
+from headworks.model.records.field_types import BOOLEAN, FLOAT64, FRACTIONAL, INT64, TEXT, FieldType, decimal_type, fits
 from headworks.records.sql.functions import NUMERIC_AGGREGATES
 from headworks.records.sql.timestamps import TimeOperand, miscompares_datetime, time_operands
 

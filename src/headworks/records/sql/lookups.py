@@ -16,8 +16,17 @@ from decimal import Decimal
 from typing import Any
 
 from headworks.errors import Refused, Unavailable
-from headworks.model.device_values import NUMERIC, example
-from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, JSON, JSON_NULL, FieldType, FieldTypes, fits
+from headworks.model.records.field_types import (
+    BOOLEAN,
+    FLOAT64,
+    FRACTIONAL,
+    JSON,
+    JSON_NULL,
+    FieldType,
+    FieldTypes,
+    fits,
+)
+from headworks.model.signals.device_values import NUMERIC, example
 from headworks.records.sql.expressions import compared_columns, usage_of
 from headworks.records.sql.functions import connect
 from headworks.records.sql.rows import FIELDS_MAX, time_comparison_warning

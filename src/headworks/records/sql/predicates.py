@@ -1,7 +1,7 @@
 """Splits an SQL condition into its comparisons, so that a rule can tell which of them has raised an alarm. Pure.
 
 Negations are moved into the comparisons. Whatever is not AND, OR, NOT or BETWEEN stays one comparison, so every
-condition that SQLite accepts has a result. Read next: `stage/rules/measurements.py`.
+condition that SQLite accepts has a result. Read next: `stage/alarms/measurements.py`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection
 from typing import NamedTuple
 
-from headworks.model.thresholds import fields_in
+from headworks.model.alarms.thresholds import fields_in
 from headworks.records.sql.text import tokens_of
 
 DEPTH_MAX = 30

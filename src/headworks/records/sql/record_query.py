@@ -30,10 +30,10 @@ from itertools import chain, repeat
 from typing import Any
 
 from headworks.errors import Refused
-from headworks.model.device_values import UNSET_BEFORE_MS
-from headworks.model.field_types import FieldTypes
-from headworks.model.record_counts import Outcome
-from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
+from headworks.model.records.field_types import FieldTypes
+from headworks.model.records.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
+from headworks.model.signals.device_values import UNSET_BEFORE_MS
+from headworks.model.stage.record_counts import Outcome
 from headworks.records.event_order import order_ms
 from headworks.records.record_groups import RecordGroup
 from headworks.records.sql.comparisons import UNCONVERTED, Comparisons, register_conversions

@@ -24,9 +24,9 @@ from typing import Any, NamedTuple
 import msgspec
 
 from headworks.errors import Refused
-from headworks.model.device_values import SECONDS_MAX, in_utc, seconds_of, stage_zone
-from headworks.model.field_types import BOOLEAN, FLOAT64, INT64, JSON, JSON_NULL, TEXT, FieldType, FieldTypes
-from headworks.model.wire_format import VALUE_ID_HEADER
+from headworks.model.records.field_types import BOOLEAN, FLOAT64, INT64, JSON, JSON_NULL, TEXT, FieldType, FieldTypes
+from headworks.model.records.wire_format import VALUE_ID_HEADER
+from headworks.model.signals.device_values import SECONDS_MAX, in_utc, seconds_of, stage_zone
 from headworks.records.sql.expressions import UNKNOWN, Origin, result_origins
 from headworks.records.sql.rows import Batch, Layout, headers_column
 from headworks.records.sql.statements import ALONE, METADATA_COLUMNS

@@ -19,10 +19,10 @@ from math import inf
 from typing import Any, NamedTuple
 
 from headworks.errors import Refused
-from headworks.model.device_values import NUMERIC, compared_number, is_placeholder, number_or_text
 from headworks.model.escaping import encode_json
-from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, JSON_NULL, FieldType, FieldTypes, fits
-from headworks.model.wire_format import without_schema_id
+from headworks.model.records.field_types import BOOLEAN, FLOAT64, FRACTIONAL, JSON_NULL, FieldType, FieldTypes, fits
+from headworks.model.records.wire_format import without_schema_id
+from headworks.model.signals.device_values import NUMERIC, compared_number, is_placeholder, number_or_text
 from headworks.records.captured_changes import CHANGE_HEADER, INPUT_HEADER
 from headworks.records.event_order import ORDER_HEADER
 from headworks.records.record_fields import decoding_fault, text_of

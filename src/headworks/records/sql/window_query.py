@@ -17,7 +17,7 @@ from itertools import islice
 from typing import Any
 
 from headworks.errors import Refused, Unavailable
-from headworks.model.field_types import BOOLEAN, JSON, JSON_NULL, FieldType
+from headworks.model.records.field_types import BOOLEAN, JSON, JSON_NULL, FieldType
 from headworks.records.record_runs import RUN_RECORDS_MIN, runs_of
 from headworks.records.sql.clauses import clauses_of
 from headworks.records.sql.comparisons import UNCONVERTED, Comparisons, StringColumns, register_conversions

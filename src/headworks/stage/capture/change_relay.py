@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from headworks.connector_api.table_targets import is_table_pattern, source_table
 from headworks.errors import Conflict
-from headworks.model.stages import Address, StageSpec
+from headworks.model.stage.specs import Address, StageSpec
 from headworks.records.captured_changes import (
     END_KEY,
     INPUT_HEADER,

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from headworks.connector_api.claims import digest
 from headworks.errors import Error
-from headworks.model.stages import MIXED_QUERIES, QUERY_FACT
+from headworks.model.stage.specs import MIXED_QUERIES, QUERY_FACT
 from headworks.records.captured_changes import change_of
 from headworks.records.sql.divisions import divides
 from headworks.stage import memory

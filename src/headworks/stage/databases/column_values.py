@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from headworks.connector_api.table_targets import NANOSECONDS
 from headworks.errors import Refused
-from headworks.model.field_types import BYTES, FLOAT64, FieldType, coerce, fits
+from headworks.model.records.field_types import BYTES, FLOAT64, FieldType, coerce, fits
 from headworks.records.typed_records import DOUBLE_DIGITS, field_text
 
 BINARY = ("bytea", "blob")

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any
 
 from headworks.errors import Conflict, Refused
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.databases.row_audit import REPLAY_HINT, Tally, recount, skipped_message
 from headworks.stage.databases.row_gaps import GAPS_MAX, Anchor, Gap, IdCursor
 from headworks.stage.databases.row_horizon import Horizon

@@ -14,7 +14,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.databases.row_audit import Tally
 from headworks.stage.databases.table_reader import Row
 

@@ -13,7 +13,7 @@ import msgspec
 
 from headworks.connector_api.claims import digest
 from headworks.errors import Denied
-from headworks.model.field_types import BYTES, JSON, JSON_NULL, FieldType
+from headworks.model.records.field_types import BYTES, JSON, JSON_NULL, FieldType
 from headworks.records.typed_records import parse_types, raw_types
 from headworks.stage.databases.database import table_name
 from headworks.stage.databases.table_writer import TableWriter

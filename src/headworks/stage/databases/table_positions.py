@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from headworks.errors import Conflict, Denied, Refused
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.records.captured_changes import SourceColumns
 from headworks.stage.databases.database import Database
 from headworks.stage.route import Route

@@ -10,7 +10,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple, Protocol
 
 from headworks.errors import Conflict
-from headworks.model.field_types import FieldType
+from headworks.model.records.field_types import FieldType
 from headworks.stage.databases.database import Database, table_name
 from headworks.streams.log.record_batch import Headers
 

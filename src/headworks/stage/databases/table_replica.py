@@ -13,7 +13,7 @@ from itertools import chain, groupby
 
 from headworks.connector_api.table_targets import FROM_SOURCE, is_table_pattern
 from headworks.errors import Conflict, Refused, Unavailable
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.specs import stage_of_group
 from headworks.records.captured_changes import SourceColumns, change_of
 from headworks.records.sql.statements import columns_of
 from headworks.records.truncation import TRUNCATE, is_marker

@@ -21,9 +21,9 @@ import msgspec
 
 from headworks.connector_api.table_targets import FROM_SOURCE, epoch_units, upsert_key
 from headworks.errors import Conflict, Refused
-from headworks.model.device_values import example, is_placeholder, number_or_text, parse_number, stage_zone
-from headworks.model.field_types import JSON, JSON_NULL, FieldTypes
-from headworks.model.wire_format import without_schema_id
+from headworks.model.records.field_types import JSON, JSON_NULL, FieldTypes
+from headworks.model.records.wire_format import without_schema_id
+from headworks.model.signals.device_values import example, is_placeholder, number_or_text, parse_number, stage_zone
 from headworks.records.captured_changes import change_of, non_key_fields
 from headworks.records.sql.rows import SHAPES_MAX, SIGNATURES_MAX, headers_column, text_or_bytes
 from headworks.records.sql.statements import ALONE, METADATA_COLUMNS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol, TypeVar, overload
 
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.databases.table_reader import Condition, OrderedTable, Row
 from headworks.stage.interface import Batch
 from headworks.streams.log.record_batch import Record

@@ -14,8 +14,8 @@ from collections.abc import Iterator, Mapping
 from headworks.connector_api.table_sources import DEFAULT_DELAY, key_columns
 from headworks.errors import Conflict, Unavailable
 from headworks.foundation.durations import duration
-from headworks.model.field_types import FRACTIONAL, INTEGER_BITS
-from headworks.model.positions import Position
+from headworks.model.records.field_types import FRACTIONAL, INTEGER_BITS
+from headworks.model.stage.positions import Position
 from headworks.stage.databases.id_scan import IdScan
 from headworks.stage.databases.row_audit import column_warnings
 from headworks.stage.databases.table_reader import BY_HINT, OrderedTable, SourceColumn, TableDefinition, TableReader

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
-from headworks.model.field_types import FieldType
+from headworks.model.records.field_types import FieldType
 from headworks.stage.databases.column_values import Binding, Conversion, TableColumn
 from headworks.stage.databases.columns import Naming
 from headworks.stage.databases.database import Database, table_name

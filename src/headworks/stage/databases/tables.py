@@ -16,7 +16,7 @@ from itertools import groupby
 from headworks.connector_api.table_sources import RESERVED_PREFIXES, TABLES_MAX
 from headworks.connector_api.table_targets import FROM_SOURCE, is_table_pattern, source_table
 from headworks.errors import Conflict, Error, Refused
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.records.captured_changes import key_prefix, table_of
 from headworks.records.truncation import is_marker
 from headworks.stage.databases.table_positions import TablePositions

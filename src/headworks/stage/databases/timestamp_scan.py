@@ -26,7 +26,7 @@ from typing import NamedTuple
 import msgspec
 
 from headworks.errors import Conflict, Refused
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.records.typed_records import field_text
 from headworks.stage.databases.row_audit import REPLAY_HINT, Tally, recount, skipped_message
 from headworks.stage.databases.row_gaps import NOTE_CHARS_MAX

@@ -26,7 +26,7 @@ from functools import partial
 from typing import NamedTuple
 
 from headworks.errors import Conflict, Unavailable
-from headworks.model.stages import Start
+from headworks.model.stage.specs import Start
 from headworks.stage.kafka import chain_steps, notes
 from headworks.stage.kafka.chain_state import ChainState, Reader, Wiring
 from headworks.stage.kafka.chain_steps import Step

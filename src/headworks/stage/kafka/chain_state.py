@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from headworks.errors import Unavailable
 from headworks.foundation.lazy import lazy_property
-from headworks.model.stages import target_of_group
+from headworks.model.stage.specs import target_of_group
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.notes import CLOSED, CONNECTED, LEAVING, LEFT, PAUSED, Notes, of_kind
 from headworks.streams.client.interface import END, KafkaClient

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from headworks.errors import Unavailable
-from headworks.model.stages import target_of_group
+from headworks.model.stage.specs import target_of_group
 from headworks.stage.kafka.chain_state import ChainState, Reader, highest
 from headworks.stage.kafka.notes import CLOSED, CONNECTED, ENDED, JOINING, LEFT, PAUSED, READING, RETIRED, Noted, Notes
 from headworks.streams.client.interface import START

@@ -17,8 +17,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from headworks.model.positions import topic_id
-from headworks.model.stages import HANDOVER_STATES, READS_HERE, READS_NO_MORE
+from headworks.model.stage.positions import topic_id
+from headworks.model.stage.specs import HANDOVER_STATES, READS_HERE, READS_NO_MORE
 from headworks.streams.client.interface import OffsetAndMetadata
 
 HERE, (LEAVING, PAUSED, JOINING) = READS_HERE, HANDOVER_STATES

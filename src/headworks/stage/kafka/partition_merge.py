@@ -14,7 +14,7 @@ from itertools import accumulate, groupby, repeat
 from math import inf
 from operator import attrgetter, itemgetter
 
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import Batch
 from headworks.stage.kafka.fetch_buffer import BATCH_RECORDS_MAX
 from headworks.stage.kafka.topics import OffsetPositions, TopicSource

@@ -29,10 +29,10 @@ from typing import NamedTuple
 
 from headworks.connector_api.registry import SOURCES
 from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
-from headworks.model.origin import NODE_HEADER
-from headworks.model.positions import Position
-from headworks.model.record_schema import record_schema
+from headworks.model.cluster.origin import NODE_HEADER
+from headworks.model.records.record_schema import record_schema
 from headworks.model.specs import TopicSpec
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import RefusedWrite
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain import ALL, transaction_of

@@ -17,8 +17,8 @@ from typing import Any
 from headworks.connector_api.registry import ARCHIVE_KINDS
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.history.archive_groups import is_archived_already
-from headworks.model.positions import Position, topic_id
-from headworks.model.stages import Start
+from headworks.model.stage.positions import Position, topic_id
+from headworks.model.stage.specs import Start
 from headworks.stage.interface import Backlog, Batch, FormerSource
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain import Chain, Handover, stable_notes

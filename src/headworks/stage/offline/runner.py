@@ -22,13 +22,14 @@ from math import inf
 from typing import NamedTuple
 
 from headworks.connector_api.registry import parse_address
-from headworks.model.schema_types import schema_types
+from headworks.model.records.schema_types import schema_types
 from headworks.model.specs import TopicSchema, TopicSpec
-from headworks.model.stage_graph import downstream
-from headworks.model.stages import Address, StageSpec, without_topic_options
+from headworks.model.stage.graph import downstream
+from headworks.model.stage.specs import Address, StageSpec, without_topic_options
 from headworks.native.clocks import reload_time_zone
 from headworks.records.conversion import ReadRecords
 from headworks.records.sql.lookups import LookupRow
+from headworks.stage.alarms.alert_rule import PRECISION, AlertRule
 from headworks.stage.assemble import transform_of
 from headworks.stage.capture.change_relay import ChangeRelay
 from headworks.stage.kafka.topic_target import signed_record
@@ -43,7 +44,6 @@ from headworks.stage.offline.steps import (
     WindowStep,
     decoded,
 )
-from headworks.stage.rules.alert_rule import PRECISION, AlertRule
 from headworks.stage.transforms.decoding import avro_decoder, with_schema_types
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.stateful import latest_of

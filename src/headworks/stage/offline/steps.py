@@ -13,15 +13,15 @@ from math import inf
 from typing import NamedTuple
 
 from headworks.errors import Refused
-from headworks.model.positions import Position
-from headworks.model.record_schema import record_schema
+from headworks.model.records.record_schema import record_schema
 from headworks.model.specs import TopicSchema
-from headworks.model.stages import StageSpec
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import StageSpec
 from headworks.records.sql.window_query import WindowQuery
+from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.capture.change_relay import ChangeRelay
 from headworks.stage.interface import Batch
 from headworks.stage.kafka.topics import OffsetPositions
-from headworks.stage.rules.alert_rule import AlertRule
 from headworks.stage.transforms.latest_values import LatestValues
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.transform import Result, Transform

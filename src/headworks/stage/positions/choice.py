@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from headworks.connector_api.claims import Claim, Slot
-from headworks.model.positions import Position, topic_id
+from headworks.model.stage.positions import Position, topic_id
 from headworks.stage.positions.writer import BrokerEpoch, SourceTopic, Writer
 
 

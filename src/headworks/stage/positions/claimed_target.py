@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from headworks.connector_api.claims import TAG, Claim, Slot, SlotStore, digest
 from headworks.connector_api.registry import SOURCES, TARGETS
 from headworks.errors import Conflict, Unavailable
-from headworks.model.positions import Position, topic_id
-from headworks.model.stage_home import StageHome
+from headworks.model.stage.home import StageHome
+from headworks.model.stage.positions import Position, topic_id
 from headworks.names import short
 from headworks.stage import memory
 from headworks.stage.interface import Target

@@ -6,8 +6,8 @@ import os
 
 from headworks.connector_api.claims import Slot
 from headworks.connector_api.registry import SCHEMES, plain_table
-from headworks.model.positions import Position
-from headworks.model.stages import Address, stage_of_group, target_of_group
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import Address, stage_of_group, target_of_group
 from headworks.stage.databases.database import Database
 from headworks.stage.databases.table_positions import POSITIONS, create_positions
 from headworks.stage.route import Route

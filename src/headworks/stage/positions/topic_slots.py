@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from headworks.connector_api.claims import Slot
 from headworks.errors import Conflict
-from headworks.model.positions import Position
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import stage_of_group
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.topic_target import ensure_topic
 from headworks.stage.route import Route

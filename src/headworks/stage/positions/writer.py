@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from headworks.connector_api.claims import Claim, digest
 from headworks.connector_api.registry import SOURCES, plain_table
 from headworks.errors import Unavailable
-from headworks.model.stage_home import StageHome, plain_location
-from headworks.model.stages import Address, stage_of_group
+from headworks.model.stage.home import StageHome, plain_location
+from headworks.model.stage.specs import Address, stage_of_group
 from headworks.native.machine import machine_id
 from headworks.stage.kafka import notes
 from headworks.stage.route import Route

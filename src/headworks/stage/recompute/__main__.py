@@ -12,7 +12,7 @@ from queue import SimpleQueue
 import msgspec
 
 from headworks.errors import Error
-from headworks.model.stages import STAGE_VARIABLE
+from headworks.model.stage.specs import STAGE_VARIABLE
 from headworks.native.clocks import reload_time_zone
 from headworks.native.inherited_files import take_stdin
 from headworks.stage.recompute.messages import Job, Response, StepRequest

@@ -7,8 +7,8 @@ from contextlib import closing
 
 from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS
 from headworks.errors import Refused
-from headworks.model.positions import Position, topic_id
-from headworks.model.stage_home import StageHome
+from headworks.model.stage.home import StageHome
+from headworks.model.stage.positions import Position, topic_id
 from headworks.stage.assemble import target_of
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.positions.topic_slots import committed_positions

@@ -9,8 +9,8 @@ import msgspec
 from headworks.errors import Conflict
 from headworks.history.coverage import Gap
 from headworks.model.specs import TopicSpec
-from headworks.model.stage_home import StageHome
-from headworks.model.stages import StageSpec
+from headworks.model.stage.home import StageHome
+from headworks.model.stage.specs import StageSpec
 from headworks.stage.recompute.ranges import ALL_TIME, NEVER_MS, TimeRange
 from headworks.stage.windowing.window_grid import WindowGrid
 

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from headworks.errors import Refused
-from headworks.model.field_types import FLOAT64
-from headworks.model.stages import StageSpec
+from headworks.model.records.field_types import FLOAT64
+from headworks.model.stage.specs import StageSpec
 from headworks.records.sql.expressions import Origin, result_origins
 from headworks.records.sql.text import normalized
 from headworks.stage.windowing.window_grid import WindowGrid

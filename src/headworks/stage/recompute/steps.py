@@ -19,7 +19,7 @@ from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.record_sort import sorted_records
-from headworks.model.stages import target_of_group, without_topic_options
+from headworks.model.stage.specs import target_of_group, without_topic_options
 from headworks.native.inherited_files import descriptor_of
 from headworks.records.event_order import order_ms
 from headworks.records.sql.state import LAST_OUTPUT

@@ -13,7 +13,7 @@ import time
 from collections.abc import Mapping, Sequence
 from math import inf
 
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import Batch, Source
 from headworks.stage.kafka.topics import TopicSource
 

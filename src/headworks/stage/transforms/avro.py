@@ -2,7 +2,7 @@
 
 A record that cannot be decoded is refused and becomes a dead letter. While the registry is unavailable, records wait.
 
-Read next: `model/wire_format.py`.
+Read next: `model/records/wire_format.py`.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from fastavro.schema import SchemaParseException
 
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.foundation.http_session import open_url
-from headworks.model.field_types import JSON, FieldType, Kind, decimal_type
-from headworks.model.wire_format import HEAD, KEY_ID_HEADER, VALUE_ID_HEADER
+from headworks.model.records.field_types import JSON, FieldType, Kind, decimal_type
+from headworks.model.records.wire_format import HEAD, KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.records.typed_records import TYPES_HEADER, binary_field, field_text, types_header
 from headworks.stage.tls import current_outbound
 from headworks.streams.log.record_batch import Headers, Record

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from headworks.model.counters import Guess
-from headworks.model.device_values import example
+from headworks.model.signals.counters import Guess
+from headworks.model.signals.device_values import example
 from headworks.records.sql.advice import Remedy, advice
 from headworks.stage.notices import Notices
 

@@ -12,8 +12,8 @@ from functools import lru_cache
 
 from headworks.errors import Refused
 from headworks.foundation import installer
-from headworks.model.field_types import TEXT, FieldTypes
-from headworks.model.schema_types import schema_types
+from headworks.model.records.field_types import TEXT, FieldTypes
+from headworks.model.records.schema_types import schema_types
 from headworks.model.specs import TopicSchema
 from headworks.records.typed_records import CACHED_HEADERS_MAX, parse_types, raw_types, types_header, without_types
 from headworks.stage.route import Route

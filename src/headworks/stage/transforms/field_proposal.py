@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from headworks.connector_api.fields import ARRIVAL, field_type
 from headworks.errors import Refused
-from headworks.model.device_values import is_placeholder, number_or_text, parse_time
+from headworks.model.signals.device_values import is_placeholder, number_or_text, parse_time
 from headworks.stage.transforms.payloads import Document, documents
 from headworks.streams.log.record_batch import Record
 

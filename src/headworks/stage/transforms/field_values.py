@@ -12,8 +12,8 @@ from msgspec import UNSET
 
 from headworks.connector_api.fields import FieldRule
 from headworks.errors import Refused
-from headworks.model.device_values import NUMERIC, example, parse_time
-from headworks.model.field_types import INTEGER_BITS, coerce
+from headworks.model.records.field_types import INTEGER_BITS, coerce
+from headworks.model.signals.device_values import NUMERIC, example, parse_time
 from headworks.records.typed_records import field_text
 
 EXPONENT_MAX = 300

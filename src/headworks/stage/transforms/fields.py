@@ -22,10 +22,10 @@ from msgspec import UNSET
 
 from headworks.connector_api.fields import ARRIVAL, FIELDS_MAX, FieldRule, parse_rule
 from headworks.errors import Refused
-from headworks.model.device_readings import KEY_BYTES_MAX
-from headworks.model.field_types import FLOAT64, FieldType
-from headworks.model.stages import FORMAT_FIELD
-from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
+from headworks.model.records.field_types import FLOAT64, FieldType
+from headworks.model.records.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
+from headworks.model.signals.device_readings import KEY_BYTES_MAX
+from headworks.model.stage.specs import FORMAT_FIELD
 from headworks.records.typed_records import (
     CACHED_HEADERS_MAX,
     DEPTH_MAX,
@@ -35,9 +35,9 @@ from headworks.records.typed_records import (
     types_header,
 )
 from headworks.stage.databases.column_values import EPOCH
-from headworks.stage.devices.clock_offsets import ClockOffsets
-from headworks.stage.devices.device_time import AGE_S_MAX, ARRIVAL_TYPES, stamp
 from headworks.stage.notices import Notices
+from headworks.stage.signals.clock_offsets import ClockOffsets
+from headworks.stage.signals.device_time import AGE_S_MAX, ARRIVAL_TYPES, stamp
 from headworks.stage.transforms.field_values import USES_ARRIVAL, Converter, Report
 from headworks.stage.transforms.payloads import Document, documents
 from headworks.stage.transforms.transform import Result, Transform, lookups_of

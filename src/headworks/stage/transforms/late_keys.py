@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 
-from headworks.model.device_values import example
-from headworks.stage.devices.clock_offsets import ClockOffsets
+from headworks.model.signals.device_values import example
 from headworks.stage.notices import Notices
+from headworks.stage.signals.clock_offsets import ClockOffsets
 
 TOLERATED_S = 300.0
 KEYS_MAX = 1000

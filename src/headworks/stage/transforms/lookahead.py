@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from headworks.errors import Conflict, Refused
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import Batch, Decoder, Source
 from headworks.stage.kafka.fetch_buffer import BATCH_RECORDS_MAX
 from headworks.stage.transforms.latest_values import LatestValues

@@ -10,7 +10,7 @@ from contextlib import closing
 from typing import NamedTuple, Protocol
 
 from headworks.errors import NotFound, Refused, Unavailable
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.native.files import change_time
 from headworks.records.captured_changes import table_of
 from headworks.records.sql.lookups import ROWS_MAX, Columns, LookupRow

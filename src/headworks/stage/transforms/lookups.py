@@ -21,7 +21,7 @@ from headworks.connector_api.lookups import DEFAULT_EVERY, LOOKUPS, parse_lookup
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.foundation.durations import duration
 from headworks.foundation.installer import install_command
-from headworks.model.stages import Address, StageSpec
+from headworks.model.stage.specs import Address, StageSpec
 from headworks.records.sql.lookups import LookupRow, LookupTables
 from headworks.records.sql.statements import joined_query_problem
 from headworks.stage.transforms.arrivals import Arrivals

@@ -10,8 +10,8 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from headworks.errors import Refused
-from headworks.model.device_values import NUMERIC, example, number_or_text
-from headworks.model.wire_format import without_schema_id
+from headworks.model.records.wire_format import without_schema_id
+from headworks.model.signals.device_values import NUMERIC, example, number_or_text
 from headworks.records.record_fields import decoding_fault
 from headworks.records.sql.statements import ALONE
 from headworks.records.typed_records import decode_fields

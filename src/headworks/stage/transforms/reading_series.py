@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from decimal import Decimal
 from typing import Any
 
-from headworks.model.device_values import is_placeholder
+from headworks.model.signals.device_values import is_placeholder
 from headworks.records.sql.rows import plain_value
 from headworks.records.sql.statements import ALONE, columns_of
 from headworks.records.typed_records import decode_fields

@@ -16,7 +16,7 @@ import msgspec
 
 from headworks.connector_api.claims import digest
 from headworks.errors import Conflict
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage import memory
 from headworks.stage.kafka.fetch_buffer import read_until
 from headworks.streams.client.interface import END, START, KafkaClient

@@ -1,6 +1,6 @@
 """A delivery whose transform has state, and the SQL transform that reads `previous`, `last_output` and `latest`.
 
-Read next: `state_store.py`; `rules/alert_rule.py` for the other user of state.
+Read next: `state_store.py`; `alarms/alert_rule.py` for the other user of state.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 
 from headworks.errors import Conflict, Refused
-from headworks.model.counters import CounterState, Reading
-from headworks.model.field_types import FieldTypes
-from headworks.model.positions import Position
-from headworks.model.record_counts import Outcome
-from headworks.model.stages import StageSpec, StateSpec
+from headworks.model.records.field_types import FieldTypes
+from headworks.model.signals.counters import CounterState, Reading
+from headworks.model.stage.positions import Position
+from headworks.model.stage.record_counts import Outcome
+from headworks.model.stage.specs import StageSpec, StateSpec
 from headworks.records.event_order import is_late, order_ms
 from headworks.records.sql.counters import Counters
 from headworks.records.sql.latest import key_filter

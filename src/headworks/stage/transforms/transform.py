@@ -27,8 +27,8 @@ import msgspec
 from headworks.errors import Refused, Unavailable
 from headworks.host.processes import process_tree
 from headworks.model.escaping import encode_json
-from headworks.model.field_types import FieldTypes
-from headworks.model.record_counts import Outcome, RecordCounts
+from headworks.model.records.field_types import FieldTypes
+from headworks.model.stage.record_counts import Outcome, RecordCounts
 from headworks.native import IS_WINDOWS, programs, signals
 from headworks.records.record_fields import RecordFields
 from headworks.records.sql.coverage import Coverage, missing_field_warnings

@@ -12,7 +12,7 @@ import time
 from collections.abc import Generator, Mapping, Sequence
 from math import inf
 
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import Batch, Source
 from headworks.stage.windowing.upstream import Upstream, Wait
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from math import inf
 
 from headworks.errors import Denied
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.interface import Batch, Target
 from headworks.stage.windowing.barrier import Barrier, pause
 from headworks.stage.windowing.barrier_messages import Mailbox, Reply

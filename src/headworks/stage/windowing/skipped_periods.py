@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from headworks.model.device_values import example
+from headworks.model.signals.device_values import example
 from headworks.records.sql.advice import Remedy, advice
 from headworks.records.sql.functions import TIME_WEIGHTED_AVG
 from headworks.records.sql.text import tokens_of

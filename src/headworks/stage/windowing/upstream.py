@@ -18,8 +18,8 @@ from math import inf
 from headworks.connector_api.claims import TAG
 from headworks.connector_api.registry import parse_address
 from headworks.errors import Denied, NotFound
-from headworks.model.positions import Position
-from headworks.model.stages import SHARED, UPSTREAM_TIMEOUT_S, is_of_other_topic, target_of_group
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import SHARED, UPSTREAM_TIMEOUT_S, is_of_other_topic, target_of_group
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain_state import ChainState, Wiring
 from headworks.stage.route import Route

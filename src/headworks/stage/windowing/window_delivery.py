@@ -16,9 +16,9 @@ from math import inf
 
 from headworks.errors import Conflict, Refused
 from headworks.foundation.timeline import timeline_of
-from headworks.model.positions import Position
-from headworks.model.record_counts import RecordCounts
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.positions import Position
+from headworks.model.stage.record_counts import RecordCounts
+from headworks.model.stage.specs import stage_of_group
 from headworks.records.sql.window_query import WindowQuery
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Batch, Ends, RefusedWrite, RolledBack

@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from headworks.errors import Refused
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.kafka.fetch_buffer import read_until
 from headworks.stage.windowing.window_grid import WindowGrid
 from headworks.stage.windowing.windows import Mark, split_mark, with_mark

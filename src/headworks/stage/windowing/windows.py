@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE
 from headworks.foundation.timeline import Moment
-from headworks.model.positions import WINDOW, Position
+from headworks.model.stage.positions import WINDOW, Position
 from headworks.stage.interface import Batch
 from headworks.stage.windowing.window_grid import DAY_MS, WindowGrid
 from headworks.streams.log.record_batch import Record

@@ -15,7 +15,7 @@ from typing import Any
 
 from headworks.errors import Error
 from headworks.foundation.timeline import timeline_of
-from headworks.model.stages import is_position, target_of_group
+from headworks.model.stage.specs import is_position, target_of_group
 from headworks.streams.broker.coordinator import stored_records
 from headworks.streams.broker.coordinator.described_group import describe_group
 from headworks.streams.broker.coordinator.group import ConsumerGroup, JoiningClient

@@ -3,7 +3,7 @@
 The name is the one in the node's certificate, so a node cannot claim another's. Its stages set the header themselves,
 and their batches are stored unchanged.
 
-Read next: `model/origin.py`, and `system/health/sources/shared_keys.py` for the condition.
+Read next: `model/cluster/origin.py`, and `system/health/sources/shared_keys.py` for the condition.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from headworks.model.origin import NODE_HEADER
+from headworks.model.cluster.origin import NODE_HEADER
 from headworks.streams.broker.pending_request import Connection
 from headworks.streams.broker.problem_reports import SharedKey
 from headworks.streams.client.dead_letters import DEAD

@@ -9,8 +9,8 @@ from functools import lru_cache
 import msgspec
 
 from headworks.home import Layout
-from headworks.model.stages import stage_of_group
-from headworks.model.trigger_input import TRIGGER_GROUP
+from headworks.model.scheduling.trigger_input import TRIGGER_GROUP
+from headworks.model.stage.specs import stage_of_group
 from headworks.streams.access import ChangingFile
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.declared_readers import NODE_GROUP, DeclaredReaders, is_read_position

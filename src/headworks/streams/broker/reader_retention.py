@@ -23,7 +23,7 @@ from headworks.errors import Error
 from headworks.foundation import files
 from headworks.foundation.timeline import Moment
 from headworks.home import Layout
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.specs import stage_of_group
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.reader_positions import ReaderPositions, topic_of
 from headworks.streams.declared_readers import REDRIVE_GROUP

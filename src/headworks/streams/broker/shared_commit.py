@@ -3,7 +3,7 @@
 Each entry is fenced like a one-phase commit. It can only move an offset forward, and never changes its metadata, so a
 delayed request cannot undo a later transaction of its producer, or an operator's reset of the group.
 
-Read next: `protocol/transactions.py` for the request, `stage/rules/shared_commits.py` for its sender.
+Read next: `protocol/transactions.py` for the request, `stage/alarms/shared_commits.py` for its sender.
 """
 
 from __future__ import annotations

@@ -30,10 +30,10 @@ from collections.abc import Iterable
 from operator import itemgetter
 from typing import NamedTuple
 
-from headworks.model.record_schema import record_schema
-from headworks.model.schema_versions import converters_for
+from headworks.model.records.record_schema import record_schema
+from headworks.model.records.schema_versions import converters_for
 from headworks.model.specs import TopicSpec
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.specs import stage_of_group
 from headworks.streams.log.record_batch import Fields, Headers, Record, header_text
 
 DEAD = ".dlq"

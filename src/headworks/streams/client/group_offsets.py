@@ -10,8 +10,8 @@ from typing import NamedTuple, TypeVar
 from uuid import UUID
 
 from headworks.errors import Conflict, Corrupt, Refused
-from headworks.model.stages import READS_NO_MORE, is_of_other_topic, target_of_group
-from headworks.model.trigger_input import TRIGGER_GROUP
+from headworks.model.scheduling.trigger_input import TRIGGER_GROUP
+from headworks.model.stage.specs import READS_NO_MORE, is_of_other_topic, target_of_group
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
 from headworks.streams.declared_readers import is_internal
 

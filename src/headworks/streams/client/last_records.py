@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from headworks.model.origin import NODE_HEADER
+from headworks.model.cluster.origin import NODE_HEADER
 from headworks.streams.client.group_offsets import offsets_at
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.client.offset_ranges import records_in

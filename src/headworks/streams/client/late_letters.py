@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.specs import stage_of_group
 from headworks.streams.client.dead_letters import DEAD, DEAD_HEADER, LATE_REASON, original_time_ms
 from headworks.streams.client.interface import KafkaClient, TopicPartition
 from headworks.streams.client.offset_ranges import records_in

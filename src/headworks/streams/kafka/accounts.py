@@ -1,4 +1,4 @@
-"""SCRAM users and their ACLs in Apache Kafka. Used by `system/nodes/edge/edge_kafka.py`."""
+"""SCRAM users and their ACLs in Apache Kafka. Used by `system/cluster/edge/edge_kafka.py`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from confluent_kafka.admin import (
     UserScramCredentialUpsertion,
 )
 
-from headworks.model.edge_access import GROUP_SEPARATORS, UnitAccess
+from headworks.model.cluster.edge_access import GROUP_SEPARATORS, UnitAccess
 from headworks.streams.kafka.client import ClusterClient
 
 MECHANISM = ScramMechanism.SCRAM_SHA_256

@@ -23,7 +23,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from headworks.errors import Refused
-from headworks.model.record_schema import schema_fault
+from headworks.model.records.record_schema import schema_fault
 
 DAY_MS = 24 * 3600 * 1000
 INT_MAX, LONG_MAX = 2**31 - 1, 2**63 - 1

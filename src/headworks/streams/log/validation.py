@@ -16,7 +16,7 @@ from itertools import islice
 import google_crc32c
 
 from headworks.errors import Refused
-from headworks.model.record_schema import RecordSchema, record_schema
+from headworks.model.records.record_schema import RecordSchema, record_schema
 from headworks.streams.log.producer_state import CONTROL
 from headworks.streams.log.record_batch import CRC_FROM, BatchHeader, Record, fault, header_text, read_header, unpack
 from headworks.streams.log.topic_settings import TopicSettings

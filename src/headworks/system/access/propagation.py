@@ -15,13 +15,13 @@ import msgspec
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host.authorized_keys import AuthorizedKeys
-from headworks.model.conditions import Condition
-from headworks.model.grants import AccessRecords
-from headworks.model.merged_response import Unreachable
+from headworks.model.access.grants import AccessRecords
+from headworks.model.cluster.merged_response import Unreachable
+from headworks.model.health.conditions import Condition
 from headworks.system.access.registry import GrantRegistry
+from headworks.system.cluster.exchange_loop import RETRY_S, ExchangeLoop, Round
+from headworks.system.cluster.peers import Question
 from headworks.system.context import SystemContext
-from headworks.system.nodes.exchange_loop import RETRY_S, ExchangeLoop, Round
-from headworks.system.nodes.peers import Question
 
 PATH = "/v1/nodes/access"
 KEYS_CHECK_S = 60.0  # other programs also edit authorized_keys

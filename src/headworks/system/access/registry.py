@@ -1,4 +1,7 @@
-"""Creates, looks up and revokes the grants of `model/grants.py`. Each change is durable before it takes effect."""
+"""Creates, looks up and revokes the grants of `model/access/grants.py`.
+
+Each change is durable before it takes effect.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +20,9 @@ from headworks.foundation import files
 from headworks.foundation.redact import digest_of
 from headworks.home import Layout
 from headworks.host.grant_files import read_grants, write_grants
-from headworks.model.grants import NO_EXPIRY, SHORT_ID_CHARS, AccessGrant, AccessState, Credential, is_current
+from headworks.model.access.grants import NO_EXPIRY, SHORT_ID_CHARS, AccessGrant, AccessState, Credential, is_current
 from headworks.model.limits import CONSOLE_SESSION_S, NAME
-from headworks.model.releases import OF_FILES, OF_PLATFORM
+from headworks.model.releases.releases import OF_FILES, OF_PLATFORM
 from headworks.roles import outside_app
 
 LINK_S = 600.0

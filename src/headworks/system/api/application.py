@@ -6,8 +6,8 @@ credentials. They may act for a grant (`access/`). Other nodes authenticate with
 (`for_nodes`).
 
 Each module in this package is named after a resource and declares its endpoints (`endpoints.py`): `GET /v1/units` is in
-`supervision/units.py`, and the unit-facing `GET /v1/self/values` is in `data/values.py`. `transport/server.py` serves
-the socket.
+`supervision/units.py`, and the unit-facing `GET /v1/self/values` is in `signals/values.py`. `transport/server.py`
+serves the socket.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from headworks.system.api.cluster import served_store
 from headworks.system.api.context import ApiContext
 from headworks.system.api.data import channel
 from headworks.system.api.endpoints import Endpoint, Http, endpoints
+from headworks.system.api.events.events import visible_to
+from headworks.system.api.events.recording import recorded
 from headworks.system.api.forwarding import all_nodes, node_responses
-from headworks.system.api.history.events import visible_to
-from headworks.system.api.history.recording import recorded
 from headworks.system.api.linux_features import check_supported
 from headworks.system.api.request_body import calling_edge, is_for_units, unit_of
 from headworks.system.api.supervision import live
@@ -157,7 +157,7 @@ class _Guard:
 
 
 class _NodeGuard:
-    """Admits nodes, and other clients only to guest endpoints. `system/nodes/listener.py` authenticates them."""
+    """Admits nodes, and other clients only to guest endpoints. `system/cluster/listener.py` authenticates them."""
 
     def __init__(self, app: Any, open_to_guests: Container[tuple[str, str]], for_edges: Any) -> None:
         self.app, self._open, self._for_edges = app, open_to_guests, for_edges

@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from headworks import names
 from headworks.config.known_secrets import KnownSecrets
 from headworks.system.access.propagation import GrantPropagation
+from headworks.system.alarms.alerts import AlertWatch
+from headworks.system.alarms.notifier import Notifier
 from headworks.system.changes.recorder import ChangeRecorder
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.context import SystemContext
-from headworks.system.health.alerts import AlertWatch
 from headworks.system.health.monitor import HealthMonitor
 from headworks.system.health.survey import ConditionSurvey
 from headworks.system.journals.damage_scan import DamageScan
-from headworks.system.notifications.notifier import Notifier
 from headworks.system.processes.reader_watch import ReaderWatch
 from headworks.system.proxy.renewal import CertificateRenewal
 from headworks.system.replicas.catalog import ReplicaCatalog

@@ -17,8 +17,8 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 from headworks.errors import Error
 from headworks.model.events import HistoryEvent
 from headworks.system.api.context import ApiContext
-from headworks.system.api.history.events import event_shape
-from headworks.system.journals.history import HistoryEntry
+from headworks.system.api.events.events import event_shape
+from headworks.system.journals.event_history import HistoryEntry
 from headworks.system.loop.tasks import start_task
 
 QUEUE_MAX = 2000

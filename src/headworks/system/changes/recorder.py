@@ -17,8 +17,8 @@ from headworks.home import Layout
 from headworks.host.pending_changes import ended_changes
 from headworks.host.process_log import log
 from headworks.model.changes import SUCCESSES, ChangeRecord
-from headworks.model.conditions import Condition
 from headworks.model.events import HistoryEvent
+from headworks.model.health.conditions import Condition
 from headworks.system.changes.entries import event_of, summary
 from headworks.system.journals.changes import ChangeJournal
 from headworks.system.loop.controller import Controller

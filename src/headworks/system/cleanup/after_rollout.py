@@ -11,10 +11,10 @@ from collections.abc import Iterator
 
 from headworks.core.releases import release_alerts
 from headworks.host.process_log import log
-from headworks.model.conditions import Condition
 from headworks.model.events import HistoryEvent
+from headworks.model.health.conditions import Condition
 from headworks.model.keys import names_in
-from headworks.model.releases import OF_FILES
+from headworks.model.releases.releases import OF_FILES
 from headworks.model.state import State
 from headworks.system.cleanup.release_retention import ReleaseRetention
 from headworks.system.context import SystemContext

@@ -1,4 +1,4 @@
-"""Deletes entries of the query cache (`operations/query/cache.py`), which is safe at any time."""
+"""Deletes entries of the query cache (`historian/queries/cache.py`), which is safe at any time."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ from headworks.host.output.files import directory_of, instance_in, instances
 from headworks.host.output.kept_runs import kept_runs
 from headworks.host.output.output import Output
 from headworks.host.releases.folders import CHECKSUM, RESULT, SIGNATURE, AppFolder, remove_release
-from headworks.model.releases import OF_FILES
+from headworks.model.releases.releases import OF_FILES
 from headworks.model.state import State
 from headworks.system.cleanup.release_retention import ReleaseRetention
 from headworks.system.processes.dropped_archives import deployed_archives

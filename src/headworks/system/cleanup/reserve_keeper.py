@@ -11,7 +11,7 @@ from pathlib import Path
 from headworks.foundation import disk_reserve
 from headworks.foundation.disk_space import DISK_FULL, disk_space, is_full
 from headworks.home import Layout
-from headworks.model.conditions import Condition, Kind
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.state import State
 from headworks.system.cleanup.query_cache import release_query_cache
 from headworks.system.loop.controller import Controller

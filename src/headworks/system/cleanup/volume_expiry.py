@@ -9,10 +9,10 @@ from headworks.errors import Refused
 from headworks.foundation.timeline import timeline_of
 from headworks.host.volumes.contents import expire_files
 from headworks.host.volumes.local import LocalVolume, declared_volumes
-from headworks.model.conditions import Condition
+from headworks.model.health.conditions import Condition
 from headworks.model.keys import PLATFORM_KEY, names_in
 from headworks.model.state import State
-from headworks.model.volumes import VolumeSpec
+from headworks.model.supervision.volumes import VolumeSpec
 from headworks.names import short
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat

@@ -1,1 +1,1 @@
-"""Health monitoring and alerting for the platform and its machine. Start with `monitor.py`."""
+"""Health monitoring for the platform and its machine. Start with `monitor.py`."""

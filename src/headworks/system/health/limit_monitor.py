@@ -10,10 +10,10 @@ import asyncio
 from headworks.core.health.unit_limits import oom_faults, saturation_faults
 from headworks.host.cgroups.run_group import group_of, usage_of
 from headworks.host.clock import Clock
-from headworks.model.conditions import Condition
+from headworks.model.health.conditions import Condition
 from headworks.model.keys import names_in
-from headworks.model.resource_limits import CgroupUsage
 from headworks.model.state import Instance, State
+from headworks.model.supervision.resource_limits import CgroupUsage
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from headworks.model.health import HealthPart, HealthReport, HealthState
-from headworks.model.readings import FileSystem, Machine, NetworkInterface
+from headworks.model.health.machine_readings import FileSystem, Machine, NetworkInterface
+from headworks.model.health.tree import HealthPart, HealthReport, HealthState
 from headworks.system.health.units import UNITS
 
 METRICS = {

@@ -24,12 +24,12 @@ from headworks.core.health.readings_over_time import ReadingHistory, with_readin
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.host.machine.machine_reader import MachineReader
-from headworks.model.conditions import FAULTS, Condition, Kind
 from headworks.model.events import HistoryEvent
-from headworks.model.health import MACHINE, HealthPart, HealthReport, HealthState, all_parts, group, with_since
-from headworks.model.readings import Machine
+from headworks.model.health.conditions import FAULTS, Condition, Kind
+from headworks.model.health.machine_readings import Machine
+from headworks.model.health.tree import MACHINE, HealthPart, HealthReport, HealthState, all_parts, group, with_since
+from headworks.model.scheduling.triggers import File
 from headworks.model.specs import HealthSettings, PlatformSpec
-from headworks.model.triggers import File
 from headworks.system.boot.connection import BootConnection
 from headworks.system.health.platform import STORE, TOPICS, WARNINGS, StoreHealth, topics_health, with_conditions
 from headworks.system.health.units import UNITS, units

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from headworks.foundation.durations import span
 from headworks.foundation.sizes import percent, size
-from headworks.model.conditions import FAULT_KINDS, FAULTS, Condition, Kind
-from headworks.model.faults import fault_id
-from headworks.model.health import HealthPart, HealthState, group, part
+from headworks.model.health.conditions import FAULT_KINDS, FAULTS, Condition, Kind
+from headworks.model.health.faults import fault_id
+from headworks.model.health.tree import HealthPart, HealthState, group, part
 from headworks.store import Store
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.journals.damage_scan import DamageScan

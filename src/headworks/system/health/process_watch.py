@@ -37,7 +37,6 @@ from headworks.core.health.process_failures import (
     is_unit,
     process_condition,
 )
-from headworks.devices.conditions import with_devices
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
 from headworks.home import Layout
@@ -45,12 +44,13 @@ from headworks.host.process_log import log
 from headworks.host.processes import environment, running_pid, stat
 from headworks.host.stage_workers import worker_of
 from headworks.host.suspended_processes import STOPPED, Suspended, SuspensionScan
-from headworks.model.conditions import Condition
+from headworks.model.health.conditions import Condition
 from headworks.model.keys import names_in
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State, Status
 from headworks.names import instance_of, unit_of
 from headworks.native import signals
+from headworks.signals.conditions import with_devices
 from headworks.system.boot.messages import PLATFORM_PREFIX
 from headworks.system.context import SystemContext
 from headworks.system.processes.own_process import process_kind

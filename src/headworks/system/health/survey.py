@@ -16,7 +16,6 @@ from pathlib import Path
 
 from headworks.config.certificate_conditions import certificate_conditions
 from headworks.config.known_secrets import KnownSecrets
-from headworks.devices.conditions import device_conditions, device_resolution, with_devices
 from headworks.errors import Error
 from headworks.foundation.timeline import timeline_of
 from headworks.host.damage_list import Damage
@@ -24,16 +23,18 @@ from headworks.host.offsite_status import offsite_conditions
 from headworks.host.procedures import procedure_conditions
 from headworks.host.releases.shared_paths import conflict_conditions
 from headworks.host.service_data import data_conditions
-from headworks.model.conditions import Condition, Kind
-from headworks.model.devices import DEVICE, GATEWAY
-from headworks.model.notifications import destination_ids
+from headworks.model.alarms.notifications import destination_ids
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.offsite import offsite_settings
-from headworks.model.stages import TargetState
+from headworks.model.signals.devices import DEVICE, GATEWAY
+from headworks.model.stage.specs import TargetState
 from headworks.model.state import State
+from headworks.signals.conditions import device_conditions, device_resolution, with_devices
+from headworks.system.alarms import rule_conditions
 from headworks.system.context import SystemContext
 from headworks.system.health.monitor import HealthMonitor
 from headworks.system.health.platform import BOOT
-from headworks.system.health.sources import nodes, rules, stages
+from headworks.system.health.sources import nodes, stages
 from headworks.system.health.sources.dead_letters import DeadLetterConditions
 from headworks.system.health.sources.deleted_output import DeletedOutput
 from headworks.system.health.sources.logged_incidents import LoggedIncidents
@@ -85,7 +86,7 @@ class ConditionSurvey:
         """Whether this node does its work, including the evaluation of its rules."""
         if any(condition.halts and not condition.node for condition in await self.current()):
             return False
-        return rules.are_evaluated(self._context.controller.state, self._targets, time.monotonic())
+        return rule_conditions.are_evaluated(self._context.controller.state, self._targets, time.monotonic())
 
     async def inspect(self) -> tuple[Snapshot, list[Condition]]:
         """Like `current`, but also return the snapshot that the unit conditions describe."""
@@ -148,7 +149,7 @@ class ConditionSurvey:
         of_stages = self._stages.examine(state, targets, snapshot.now)
         registry.set("stage targets", with_devices(devices, of_stages), limit=SUBJECTS_MAX)
         registry.set("devices", device_conditions(devices, state.alerts), limit=SUBJECTS_MAX)
-        registry.set("rules", rules.rule_conditions(state, targets, devices.labels_of), limit=SUBJECTS_MAX)
+        registry.set("rules", rule_conditions.rule_conditions(state, targets, devices.labels_of), limit=SUBJECTS_MAX)
         registry.set("own processes", _own_conditions(snapshot))
         registry.set("nodes", nodes.cluster_conditions(context.nodes), limit=SUBJECTS_MAX)
         registry.set("bound services", nodes.binding_conditions(context.nodes, state))
@@ -217,8 +218,8 @@ class ConditionSurvey:
             return self._stages.resolution(state, id)
         if prefix in (DEVICE, GATEWAY) and "@" not in id:
             return device_resolution(self._context.unit_data.devices, state, id, text)
-        if prefix == rules.RULE and "@" not in id:
-            return rules.rule_resolution(state, self._targets, id, text)
+        if prefix == rule_conditions.RULE and "@" not in id:
+            return rule_conditions.rule_resolution(state, self._targets, id, text)
         if not self.is_complete:
             return ""
         if (recovery := self._health.recovery_of(id)) is not None:

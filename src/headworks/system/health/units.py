@@ -7,7 +7,7 @@ it promptly, and has failed once it reaches its restart limit.
 from __future__ import annotations
 
 from headworks.core.supervision import rollout
-from headworks.model.health import HealthPart, HealthState, group
+from headworks.model.health.tree import HealthPart, HealthState, group
 from headworks.model.state import Instance, Status
 from headworks.names import short
 from headworks.system.views.hanging_tasks import hanging_reason

@@ -15,7 +15,7 @@ from headworks.core.health.storage import DISK_MAX
 from headworks.foundation.sizes import percent, size
 from headworks.host.machine.storage import QUERY_TIMEOUT_S, Question
 from headworks.host.volumes.local import LocalVolume, declared_volumes
-from headworks.model.health import HealthPart, HealthState, group, part
+from headworks.model.health.tree import HealthPart, HealthState, group, part
 from headworks.model.state import State
 from headworks.names import short
 from headworks.native.files import file_system_status

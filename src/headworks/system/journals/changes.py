@@ -18,7 +18,7 @@ from headworks.model.events import HistoryEvent
 from headworks.streams.log.journal import Journal, Keep
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.record_batch import Record
-from headworks.system.journals.history import HistoryEntry, NewestEntries, entry_of, newest_entries
+from headworks.system.journals.event_history import HistoryEntry, NewestEntries, entry_of, newest_entries
 
 DAY_MS = 86_400_000
 KEEP = Keep(segment_bytes_max=4 << 20, segment_ms_max=90 * DAY_MS, bytes_max=64 << 20, ms_max=730 * DAY_MS)

@@ -19,7 +19,7 @@ import msgspec
 
 from headworks.errors import NotFound
 from headworks.host.process_log import log
-from headworks.model.health import HealthReport
+from headworks.model.health.tree import HealthReport
 from headworks.streams.log.journal import Journal, Keep
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.journal_writer import JournalWriter

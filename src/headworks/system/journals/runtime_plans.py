@@ -28,8 +28,8 @@ from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.keys import names_in
+from headworks.model.scheduling.triggers import Cron, Every, Hours, Manual
 from headworks.model.state import State
-from headworks.model.triggers import Cron, Every, Hours, Manual
 from headworks.streams.log.journal_writer import JournalWriter
 from headworks.system.journals.process_folders import ProcessTable, cut
 

@@ -18,10 +18,10 @@ from headworks.errors import Unavailable
 from headworks.host.clock import Clock
 from headworks.host.failpoints import Failpoint
 from headworks.model.actions import Effect
-from headworks.model.conditions import ConditionRegistry
+from headworks.model.cluster.leases import StartPermit
 from headworks.model.escaping import with_valid_text
 from headworks.model.events import BootSeen, Event, HistoryEvent
-from headworks.model.leases import StartPermit
+from headworks.model.health.conditions import ConditionRegistry
 from headworks.model.state import Now, State
 from headworks.system.loop.state_store import StateStore
 

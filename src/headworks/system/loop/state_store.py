@@ -4,8 +4,8 @@ This process is the only writer of the platform's keys, and each write holds an 
 unknown outcome can be retried. On a full disk the commit logs the problem and blocks the loop: the platform never acts
 on an uncommitted decision. Units keep running meanwhile.
 
-The outbox, `/outbox/<turn>/<part>`, holds a turn's events until `system/journals/history.py` has written them to the
-journals. Requests are included when they open and close, not at each step in between.
+The outbox, `/outbox/<turn>/<part>`, holds a turn's events until `system/journals/event_history.py` has written them to
+the journals. Requests are included when they open and close, not at each step in between.
 
 Values may have any size: large ones are chunked (`large_entries.py`), and a turn that exceeds the store's transaction
 limit is split into several transactions.
@@ -34,7 +34,7 @@ from headworks.model.keys import OUTBOX, PLATFORM_KEY, RESERVED_PREFIXES, names_
 from headworks.model.state import Request, State
 from headworks.store import Op, Put, Store
 from headworks.store.errors import NotSent
-from headworks.system.journals.history import Batch, History
+from headworks.system.journals.event_history import Batch, History
 from headworks.system.loop.large_entries import Chunks
 
 T = TypeVar("T")

@@ -1,1 +1,1 @@
-"""Sends the alerts of `alerts.to` and the heartbeat. Neither needs the store, the topics or free disk space."""
+"""A system process of 0.5.0 imports `sender` for its first alert, which may follow an update in place."""

@@ -27,7 +27,7 @@ from headworks.home import Layout
 from headworks.host.releases.folders import RESULT, AppFolder
 from headworks.model.keys import deployment_key, key_fault, names_in
 from headworks.model.limits import NAME
-from headworks.model.releases import OF_FILES, Deployment, Release
+from headworks.model.releases.releases import OF_FILES, Deployment, Release
 from headworks.model.state import State
 from headworks.store import Delete, Op, Put, Store
 from headworks.system.loop.controller import Controller

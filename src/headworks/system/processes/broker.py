@@ -2,7 +2,7 @@
 
 It starts once a topic or stage is declared, its address is configured, topics already exist, or `hw topic` needs it,
 and then keeps running. `streams: kafka://…` replaces it with an external cluster. In a cluster, one node runs it for
-all (`system/nodes/topics/cluster_topics.py`).
+all (`system/cluster/topics/cluster_topics.py`).
 
 Read next: `own_process.py` (supervision), `headworks/streams/__main__.py` (the broker),
 `system/processes/declared_topics.py`.

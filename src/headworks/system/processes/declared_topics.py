@@ -24,10 +24,10 @@ from headworks.foundation import disk_reserve
 from headworks.foundation.durations import backoff_s
 from headworks.home import Layout
 from headworks.host.process_log import log
-from headworks.model.conditions import Condition, Kind, of_kind
+from headworks.model.health.conditions import Condition, Kind, of_kind
 from headworks.model.keys import PLATFORM_KEY
-from headworks.model.record_schema import CONVERTED
-from headworks.model.schema_versions import converters_for, parse_version
+from headworks.model.records.record_schema import CONVERTED
+from headworks.model.records.schema_versions import converters_for, parse_version
 from headworks.model.specs import TopicSpec
 from headworks.model.state import State
 from headworks.streams.broker.problem_reports import damages, listener_problems, shortages
@@ -330,7 +330,7 @@ class DeclaredTopics:
         if self._broker.external:
             self.away = f"the Kafka cluster is unreachable: {error.message.removeprefix('cannot reach ')}"
         if (kafka := self._broker.topic_place.kafka) and self._is_hosted:
-            from headworks.system.nodes.topics.hosted_topics import with_node_names
+            from headworks.system.cluster.topics.hosted_topics import with_node_names
 
             self.away = with_node_names(self._home, kafka, self.away)
 

@@ -17,7 +17,7 @@ from headworks.host.containers.pins import images_of
 from headworks.host.containers.podman import Podman
 from headworks.host.containers.support import require_machine
 from headworks.host.process_log import log
-from headworks.model.conditions import Condition
+from headworks.model.health.conditions import Condition
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import State
 from headworks.system.loop.controller import Controller

@@ -19,9 +19,9 @@ from headworks.connector_api.registry import ARCHIVE_KINDS, connectors_of
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
 from headworks.home import Layout
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import SHARED, StageSpec, is_topic, without_topic_options
-from headworks.model.triggers import Data
+from headworks.model.stage.specs import SHARED, StageSpec, is_topic, without_topic_options
 from headworks.nodes.topic_location import is_triggered_by_shared
 from headworks.streams.declared_readers import DeclaredReaders, DeclaredStage
 

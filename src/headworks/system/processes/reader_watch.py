@@ -18,9 +18,9 @@ from msgspec.structs import replace
 
 from headworks.errors import Error
 from headworks.host.process_log import log
-from headworks.model.conditions import Condition, Kind
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.keys import PLATFORM_KEY
-from headworks.model.stages import SHARED
+from headworks.model.stage.specs import SHARED
 from headworks.model.state import State
 from headworks.names import short
 from headworks.nodes.topic_location import uses_shared
@@ -28,8 +28,8 @@ from headworks.streams.retention_report import RetentionReport, Risk, read_repor
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat
 from headworks.system.processes.reader_registry import declared_readers, targets_digest
-from headworks.system.triggers.streams_engine import StreamsEngine
-from headworks.system.unit_data.reader_losses import ReaderLosses
+from headworks.system.scheduling.streams_engine import StreamsEngine
+from headworks.system.stage.reader_losses import ReaderLosses
 
 if TYPE_CHECKING:
     from headworks.system.processes.remote_readers import ExternalReaders

@@ -3,7 +3,7 @@
 Boot starts them, so they survive the system process, and its successor adopts them. Unlike the processes of
 `own_process.py`, they are not restarted: the caller checks the outcome and starts another job if necessary.
 
-Used by `dropped_archives.py`, `release_repair.py` and `system/nodes/apps/release_fetch.py`.
+Used by `dropped_archives.py`, `release_repair.py` and `system/cluster/apps/release_fetch.py`.
 """
 
 from __future__ import annotations

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 from headworks.core.releases.deployed_apps import directories_in_use, releases_of
 from headworks.home import Layout
 from headworks.host.releases.folders import AppFolder
-from headworks.model.conditions import Condition
 from headworks.model.events import ReleasesRebuilt
+from headworks.model.health.conditions import Condition
 from headworks.model.keys import deployment_key
 from headworks.model.state import State
 from headworks.system.boot.connection import BootConnection

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 from headworks.errors import Denied, NotFound, Refused
 from headworks.model.specs import TopicSpec
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.specs import stage_of_group
 from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
 from headworks.streams.client.next_records import next_records

@@ -7,7 +7,7 @@ sending. The edge holds the clients' connections and reloads only when an addres
 reloads whenever a run comes or goes, and has no idle connections. Both keep serving without the system process.
 
 On a cluster node, the nginx of the published ports takes the place of the edge for port 443, and reaches the routers of
-all nodes (`nodes/published.py`). Both render the same routes (`model/routes.py`, `nodes/virtual_hosts.py`).
+all nodes (`nodes/published.py`). Both render the same routes (`model/supervision/routes.py`, `nodes/virtual_hosts.py`).
 
     reconciler.py      compares the state with nginx, and reports to the loop
     sites.py           the routes and certificates that the edge can use

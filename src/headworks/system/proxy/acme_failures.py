@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.foundation import files
-from headworks.model.proxy import Acme
+from headworks.model.supervision.proxy import Acme
 from headworks.system.proxy.acme_order import UNREACHABLE, VALIDATION
 
 RETRY_S, RETRY_FACTOR, RETRY_S_MAX = 60.0, 3, 3600.0

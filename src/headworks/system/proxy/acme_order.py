@@ -23,8 +23,8 @@ from headworks.errors import Error
 from headworks.foundation import installer
 from headworks.foundation.durations import span
 from headworks.home import Layout
-from headworks.model.proxy import ACCOUNT_SECRET, Acme
-from headworks.system.nodes.ports.acme_account import new_key
+from headworks.model.supervision.proxy import ACCOUNT_SECRET, Acme
+from headworks.system.cluster.ports.acme_account import new_key
 
 if TYPE_CHECKING:
     from acme.client import ClientV2

@@ -18,20 +18,20 @@ from headworks.errors import NotFound
 from headworks.foundation.procfs import tcp_sockets
 from headworks.home import Layout
 from headworks.host.output.output import Output
-from headworks.model.conditions import Condition
+from headworks.model.health.conditions import Condition
 from headworks.model.keys import PLATFORM_KEY, names_in
-from headworks.model.proxy import PRIVATE_PORTS, Acme, PortAssigned, RunDrained, RunRoute, RunRouted
-from headworks.model.routes import proxy_routes
 from headworks.model.state import Run, State
+from headworks.model.supervision.proxy import PRIVATE_PORTS, Acme, PortAssigned, RunDrained, RunRoute, RunRouted
+from headworks.model.supervision.routes import proxy_routes
 from headworks.names import unit_of
 from headworks.nodes import identity, nginx
 from headworks.nodes.published import Announcement, acme_orderers, front_port, is_fronted
 from headworks.nodes.virtual_hosts import REQUEST_LOGS, render
 from headworks.system.boot.connection import BootConnection
+from headworks.system.cluster.membership import Nodes
+from headworks.system.cluster.ports.published_ports import is_returning, reporting_errors
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
-from headworks.system.nodes.membership import Nodes
-from headworks.system.nodes.ports.published_ports import is_returning, reporting_errors
 from headworks.system.proxy.configuration import EDGE, HOLD, ROUTER, router_servers
 from headworks.system.proxy.holds import RequestHolds
 from headworks.system.proxy.sites import Claim, EdgeSites, Selection, bind_error

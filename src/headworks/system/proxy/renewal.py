@@ -21,11 +21,11 @@ from headworks.config.certificates import Certificate, parse_certificate, read_c
 from headworks.errors import Conflict, Error, NotFound, Unavailable
 from headworks.foundation.durations import span
 from headworks.home import Layout
-from headworks.model.conditions import Condition, Kind
-from headworks.model.proxy import LETS_ENCRYPT, Acme, certificate_secret
+from headworks.model.health.conditions import Condition, Kind
+from headworks.model.supervision.proxy import LETS_ENCRYPT, Acme, certificate_secret
+from headworks.system.cluster.ports.published_ports import reporting_errors
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
-from headworks.system.nodes.ports.published_ports import reporting_errors
 from headworks.system.proxy.acme_failures import FailedOrder, FailureFile
 from headworks.system.proxy.acme_order import Query, Reply, ask_authority
 from headworks.system.proxy.reconciler import AutomaticName, ProxyReconciler

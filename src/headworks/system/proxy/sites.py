@@ -14,13 +14,13 @@ from typing import NamedTuple
 
 from headworks.host.port_owners import LISTENING
 from headworks.host.process_sockets import open_sockets
-from headworks.model.proxy import ServiceProxy
-from headworks.model.routes import Route, proxy_routes, redirect_routes
+from headworks.model.supervision.proxy import ServiceProxy
+from headworks.model.supervision.routes import Route, proxy_routes, redirect_routes
 from headworks.native.accounts import effective_uid
 from headworks.nodes.published import Announcement, acme_orderers, is_fronted
 from headworks.nodes.virtual_hosts import short_name
-from headworks.system.nodes.ports.acme_account import account_thumbprint
-from headworks.system.nodes.ports.certificate_copies import link_current, usable_certificate
+from headworks.system.cluster.ports.acme_account import account_thumbprint
+from headworks.system.cluster.ports.certificate_copies import link_current, usable_certificate
 from headworks.system.proxy.configuration import ROUTER
 from headworks.system.proxy.tier import ProxyTier
 

@@ -11,14 +11,14 @@ from pathlib import Path
 from headworks.foundation.procfs import tcp_sockets
 from headworks.host.processes import arguments, process_tree
 from headworks.model.compatibility import used_settings
-from headworks.model.proxy import ServiceProxy
-from headworks.model.routes import Route
+from headworks.model.supervision.proxy import ServiceProxy
+from headworks.model.supervision.routes import Route
 from headworks.native.accounts import account_named, effective_uid
 from headworks.nodes.nginx import WORKERS, NginxBinary
 from headworks.nodes.virtual_hosts import REQUEST_LOGS
 from headworks.system.boot.connection import BootConnection
-from headworks.system.nodes.ports.nginx_control import NginxControl
-from headworks.system.nodes.ports.published_ports import GRACE_S, RANK
+from headworks.system.cluster.ports.nginx_control import NginxControl
+from headworks.system.cluster.ports.published_ports import GRACE_S, RANK
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 from headworks.system.proxy.configuration import EDGE, HOLD, ROUTER, nginx_conf
 

@@ -18,8 +18,8 @@ from pathlib import Path
 from headworks.errors import Error
 from headworks.foundation import files
 from headworks.host.output.output import Output
-from headworks.model.routes import Traffic
 from headworks.model.specs import UnitSpec
+from headworks.model.supervision.routes import Traffic
 from headworks.nodes.virtual_hosts import short_name
 
 READ_BYTES_MAX = 4 << 20  # per service and pass; older lines are skipped

@@ -17,18 +17,18 @@ from headworks.config.recipes.definitions import read_definitions, read_record, 
 from headworks.core.cluster.replicas import needed_accounts
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.host.process_log import log
-from headworks.model.conditions import Condition
+from headworks.model.cluster.replication import Claim, Definition, MemberReport, ServiceHealth, Stamp, health_of
+from headworks.model.health.conditions import Condition
 from headworks.model.keys import PLATFORM_KEY, names_in
 from headworks.model.limits import NAME
 from headworks.model.offsite import TASK, offsite_settings
-from headworks.model.provisions import Client
-from headworks.model.replication import Claim, Definition, MemberReport, ServiceHealth, Stamp, health_of
+from headworks.model.recipes.provisions import Client
 from headworks.model.state import State
 from headworks.names import app_of
+from headworks.system.cluster.exchange_loop import RETRY_S, ExchangeLoop, Round, for_each_node
+from headworks.system.cluster.peers import Question
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import start_task
-from headworks.system.nodes.exchange_loop import RETRY_S, ExchangeLoop, Round, for_each_node
-from headworks.system.nodes.peers import Question
 from headworks.system.secrets.distribution import SecretDistribution
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from headworks.config.secrets import read_secret
 from headworks.errors import Conflict, Denied, Refused, Unavailable
 from headworks.foundation.addresses import is_loopback
 from headworks.host.service_data import data_root
-from headworks.model.replication import Definition, unsafe_change
+from headworks.model.cluster.replication import Definition, unsafe_change
 from headworks.names import short
 from headworks.nodes import topic_location
 from headworks.nodes.identity import host_and_port

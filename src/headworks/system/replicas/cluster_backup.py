@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from headworks.config.recipes.definitions import BACKUP_SOURCE_FILE, read_record, write_record
 from headworks.config.recipes.pins import admin_secret
+from headworks.model.cluster.replication import Definition, ReplicaMember
 from headworks.model.offsite import RECIPE, TASK, OffsiteSettings, offsite_settings
-from headworks.model.provisions import Provision
-from headworks.model.replication import Definition, ReplicaMember
+from headworks.model.recipes.provisions import Provision
 from headworks.model.state import State
 from headworks.system.replicas.member import LocalMember, MemberCatalog
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from headworks.core.cluster.replicas import serving_run
 from headworks.core.cluster.restart_order import AFTER_NODES, OTHER_MEMBERS, ROLLING_VERBS, awaited_nodes
 from headworks.errors import NODE_UNAVAILABLE, Conflict, Error
-from headworks.model.replication import MemberReport
+from headworks.model.cluster.replication import MemberReport
 from headworks.model.state import Request, State
 from headworks.names import split_node
 from headworks.system.loop.tasks import start_task

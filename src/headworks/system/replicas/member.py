@@ -31,11 +31,7 @@ from headworks.errors import Conflict, Error, Refused
 from headworks.host.data_directories import credentials
 from headworks.host.process_exit import wait_for_exit
 from headworks.host.service_data import check_programs
-from headworks.model import bindings
-from headworks.model.conditions import Condition
-from headworks.model.events import ReplicaChanged
-from headworks.model.provisions import Client
-from headworks.model.replication import (
+from headworks.model.cluster.replication import (
     STORE_URL,
     Definition,
     MemberReport,
@@ -44,6 +40,10 @@ from headworks.model.replication import (
     ServiceHealth,
     Stamp,
 )
+from headworks.model.events import ReplicaChanged
+from headworks.model.health.conditions import Condition
+from headworks.model.recipes import bindings
+from headworks.model.recipes.provisions import Client
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import State
 from headworks.system.context import SystemContext

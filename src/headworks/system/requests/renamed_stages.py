@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from headworks.connector_api.registry import TARGETS, connector_by_prefix, parse_address
 from headworks.errors import Refused
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import SHARED, Address, without_topic_options
+from headworks.model.stage.specs import SHARED, Address, without_topic_options
 from headworks.names import short
 
 Ways = dict[tuple[str, str, str, str], UnitSpec]

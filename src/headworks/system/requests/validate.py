@@ -30,7 +30,6 @@ from headworks.core.turn import step
 from headworks.errors import Conflict, Refused
 from headworks.home import Layout
 from headworks.host.platform_versions import versions_of
-from headworks.model import bindings
 from headworks.model.events import ConfigApplied, Event, Requested, UpgradeRequested
 from headworks.model.home_format import CHUNKED_FORMAT, FORMAT, needs_newer
 from headworks.model.keys import RESERVED_PREFIXES
@@ -45,12 +44,13 @@ from headworks.model.limits import (
     POOLS_MAX,
     REASON_CHARS_MAX,
 )
-from headworks.model.predicate import parse
+from headworks.model.recipes import bindings
+from headworks.model.scheduling.predicate import parse
+from headworks.model.scheduling.trigger_input import INPUT_ITEMS_MAX
+from headworks.model.scheduling.triggers import After, Data, Every, File, StoreChange
 from headworks.model.specs import PlatformSpec, Probe, UnitSpec
 from headworks.model.state import Now, Request, State
-from headworks.model.trigger_input import INPUT_ITEMS_MAX
-from headworks.model.triggers import After, Data, Every, File, StoreChange
-from headworks.model.volumes import is_volume_name
+from headworks.model.supervision.volumes import is_volume_name
 from headworks.names import unit_of
 from headworks.store import Limits
 from headworks.store.sqlite.backup import format_of

@@ -17,7 +17,7 @@ from headworks.core.releases.release_history import History, rollback_target
 from headworks.core.releases.upgrade_waves import units_in_wave, waves
 from headworks.errors import Conflict, NotFound, Refused
 from headworks.model.limits import NAME
-from headworks.model.releases import OF_FILES, OF_PLATFORM, Deployment, Release, is_release_task
+from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, Deployment, Release, is_release_task
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Now, State
 from headworks.system.requests.renamed_stages import check_renamed

@@ -26,10 +26,10 @@ from headworks.host.output.output import Output
 from headworks.host.output.reader import LogQuery, ReadBudget, read_logs
 from headworks.model.escaping import encode_json
 from headworks.model.events import HistoryEvent
+from headworks.model.scheduling.trigger_input import EVENTS_TOPIC
 from headworks.model.state import Now, Run, State
-from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.names import instance_of
-from headworks.system.journals.history import newest_entries
+from headworks.system.journals.event_history import newest_entries
 
 END_EVENTS = frozenset({"RunEnded", "RunFailed", "RunStopped"})
 OUTPUT_LINES = 20

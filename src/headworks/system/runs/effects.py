@@ -23,8 +23,8 @@ from headworks.host.cgroups.delegation import is_setting_up_subtree
 from headworks.host.clock import Clock
 from headworks.host.process_log import log
 from headworks.model.actions import Effect, End, ForgetRun, Signal, Spawn
+from headworks.model.cluster.leases import StartPermit
 from headworks.model.events import Event, RunEnded, RunStarted, ShutdownBegan, SignalSent, StartWithheld
-from headworks.model.leases import StartPermit
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, State
 from headworks.names import instance_of

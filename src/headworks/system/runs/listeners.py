@@ -136,7 +136,7 @@ class Listeners:
         """Have boot bind an address, retrying while our own nginx holds the port.
 
         nginx forwards a port to another node until it notices that the service has moved here
-        (`system/nodes/ports/published_ports.py`).
+        (`system/cluster/ports/published_ports.py`).
         """
         port = address.rpartition(":")[2]
         tries = GIVEN_UP_TRIES if Path(self._home, Layout.NGINX_FOLDER, "pid").exists() else 0

@@ -22,11 +22,11 @@ from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
 from headworks.home import Layout, watched_path
 from headworks.model.escaping import unescape
-from headworks.model.trigger_input import EVENTS_TOPIC, TriggerInput
+from headworks.model.scheduling.trigger_input import EVENTS_TOPIC, TriggerInput
 from headworks.native.files import set_owner
 from headworks.records.record_fields import text_of
 from headworks.system.runs.causes import with_output
-from headworks.system.triggers.streams_engine import StreamsEngine
+from headworks.system.scheduling.streams_engine import StreamsEngine
 
 
 def write_run_input(
@@ -81,7 +81,7 @@ def _path(home: str, run: str) -> Path:
 def _lines(streams: StreamsEngine, trigger_input: TriggerInput) -> Iterator[bytes]:
     if trigger_input.is_files:
         return _files(watched_path(streams.home, trigger_input.source), trigger_input)
-    from headworks.system.triggers.topic_records import reread  # most platforms have no data trigger
+    from headworks.system.scheduling.topic_records import reread  # most platforms have no data trigger
 
     lines = reread(streams, trigger_input)
     return with_output(Path(streams.home), lines) if trigger_input.source == EVENTS_TOPIC else lines

@@ -3,7 +3,7 @@
 The baselines are taken when an upgrade begins, and saved for a successor of this process. The comparison starts after
 the last wave, because an earlier one may leave a source without the service that it reads.
 
-Read next: `devices/baseline.py` compares; `core/releases/upgrade_gate.py` waits for the result.
+Read next: `signals/baseline.py` compares; `core/releases/upgrade_gate.py` waits for the result.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ import msgspec
 from headworks.config.behaviour.affected import has_live_source
 from headworks.core.draft import instances_of
 from headworks.core.releases import upgrade_gate
-from headworks.devices.baseline import WAIT_S, Baseline, Comparison, Shortfall, baseline_of
-from headworks.devices.table import DeviceTable
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.events import SourcesChecked
-from headworks.model.releases import SourceCheck
+from headworks.model.releases.releases import SourceCheck
 from headworks.model.specs import UnitSpec
 from headworks.model.state import State
 from headworks.names import app_of
+from headworks.signals.baseline import WAIT_S, Baseline, Comparison, Shortfall, baseline_of
+from headworks.signals.table import DeviceTable
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
 

@@ -1,6 +1,6 @@
 """Decides whether a run that needs a lease may start, even before it is known whether this home is a node.
 
-`effects.py` requests permits, and `system/nodes/leases/unit_leases.py` grants them.
+`effects.py` requests permits, and `system/cluster/leases/unit_leases.py` grants them.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from headworks.errors import Unavailable
+from headworks.model.cluster.leases import StartPermit
 from headworks.model.events import LeaseLost, StartWithheld
-from headworks.model.leases import StartPermit
 from headworks.names import instance_of, unit_of
 from headworks.system.loop.controller import Controller
 
 if TYPE_CHECKING:
-    from headworks.system.nodes.apps.cluster_apps import ClusterApps
+    from headworks.system.cluster.apps.cluster_apps import ClusterApps
 
 NO_NODE = "this node is no longer in the cluster"
 

@@ -14,8 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from headworks.host.cgroups.run_group import group_of, usage_of
 from headworks.host.resource_usage import Usage, sample
 from headworks.host.stage_workers import worker_shares
-from headworks.model.resource_limits import CgroupUsage
 from headworks.model.state import Run, State
+from headworks.model.supervision.resource_limits import CgroupUsage
 
 EVERY_S = 60.0
 FRESH_S = 1.0

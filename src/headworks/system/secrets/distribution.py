@@ -3,7 +3,7 @@
 The node on which a secret changes sends it to the nodes that need it, and `hw secret` then restarts their units. A node
 also pulls: before it prepares a release, and to catch up on missed changes, after which it restarts its own units.
 
-Read next: `model/secrets.py`, `system/api/deployment/secrets.py`.
+Read next: `model/access/secrets.py`, `system/api/deployment/secrets.py`.
 """
 
 from __future__ import annotations
@@ -23,15 +23,22 @@ from msgspec.structs import replace
 from headworks.config.secret_files import SecretFiles, check_name, check_value
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.host.process_log import log
-from headworks.model.assignments import BY
+from headworks.model.access.secrets import (
+    RESTART_PHASES,
+    SecretChange,
+    SecretCopy,
+    SecretVersion,
+    next_version,
+    successor,
+)
+from headworks.model.cluster.assignments import BY
 from headworks.model.events import Requested
-from headworks.model.secrets import RESTART_PHASES, SecretChange, SecretCopy, SecretVersion, next_version, successor
 from headworks.model.state import Request, State, Verb
 from headworks.names import is_instance, on_node
 from headworks.nodes.identity import require_server
+from headworks.system.cluster.exchange_loop import ExchangeLoop, Round
+from headworks.system.cluster.peers import Question
 from headworks.system.context import SystemContext
-from headworks.system.nodes.exchange_loop import ExchangeLoop, Round
-from headworks.system.nodes.peers import Question
 from headworks.system.secrets.usage import inventory
 
 POLL_S = 300.0  # a safety net: membership changes and other nodes trigger a comparison at once

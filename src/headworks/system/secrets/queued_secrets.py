@@ -13,8 +13,8 @@ from pathlib import Path
 from headworks.errors import Error, Unavailable
 from headworks.home import Layout
 from headworks.host.process_log import log
-from headworks.model.conditions import Condition
-from headworks.model.secrets import SEALED
+from headworks.model.access.secrets import SEALED
+from headworks.model.health.conditions import Condition
 from headworks.nodes.certificates import made
 from headworks.store import CreateRev, Delete
 from headworks.system.context import SystemContext

@@ -15,12 +15,12 @@ from headworks.core.releases.deployed_apps import release_of
 from headworks.home import Layout
 from headworks.host.releases.build_records import read_notes
 from headworks.host.releases.folders import AppFolder
-from headworks.model import bindings
-from headworks.model.proxy import ACCOUNT_SECRET, certificate_secret
-from headworks.model.secrets import SecretCopy
+from headworks.model.access.secrets import SecretCopy
+from headworks.model.recipes import bindings
 from headworks.model.state import State
+from headworks.model.supervision.proxy import ACCOUNT_SECRET, certificate_secret
 from headworks.names import short
-from headworks.system.nodes.store.store_location import read_store_location
+from headworks.system.cluster.store.store_location import read_store_location
 
 
 def inventory(home: Path, state: State, requested: frozenset[str] = frozenset()) -> dict[str, SecretCopy]:

@@ -35,9 +35,9 @@ from headworks.model.keys import (
     trigger_state_key,
     turn_in,
 )
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State, TriggerState
-from headworks.model.triggers import OnStart
 from headworks.store import Delete, Entry, Store, open_store
 from headworks.system.loop.large_entries import prefix_of, reassemble
 from headworks.system.loop.state_store import Part, StateStore

@@ -24,10 +24,10 @@ from headworks.host.boot_process import renew_code, start_system_with
 from headworks.host.platform_versions import last_line
 from headworks.host.process_log import log
 from headworks.host.releases.folders import AppFolder, remove_old
-from headworks.model.conditions import Condition
 from headworks.model.events import HistoryEvent
+from headworks.model.health.conditions import Condition
 from headworks.model.home_format import FORMAT
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.releases.releases import OF_PLATFORM
 from headworks.streams.log.recovery import redo_replay
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller

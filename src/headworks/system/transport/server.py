@@ -1,7 +1,7 @@
 """The HTTP server on the sockets of `sockets.py`.
 
 Each request carries its sender's UID from the peer credentials; a client's own claims are never trusted. Other nodes
-are identified by their certificates: `system/nodes/listener.py` accepts them for a separate server.
+are identified by their certificates: `system/cluster/listener.py` accepts them for a separate server.
 
 Read next: `headworks/foundation/http_server.py` (the base, shared with the console) and `api/application.py`.
 """

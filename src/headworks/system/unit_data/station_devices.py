@@ -1,7 +1,7 @@
 """Keeps the devices of edge nodes listed while those are unreachable, with the last readings that they delivered.
 
 The link may be metered, so a server lists a node's devices only when the digest in its check-in has changed. The
-readings come from the shared topic. Read next: `devices/last_seen.py`.
+readings come from the shared topic. Read next: `signals/last_seen.py`.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from pathlib import Path
 import msgspec
 
 from headworks.config.known_secrets import KnownSecrets
-from headworks.devices.last_seen import with_record
-from headworks.devices.search import Device, DeviceFilter
 from headworks.errors import Error
 from headworks.foundation import files
 from headworks.home import Layout
-from headworks.model.device_readings import LatestRecord
+from headworks.model.signals.device_readings import LatestRecord
+from headworks.signals.last_seen import with_record
+from headworks.signals.search import Device, DeviceFilter
+from headworks.system.cluster.exchange_loop import ExchangeLoop, Round, is_rejection
+from headworks.system.cluster.peers import Question
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import start_task
-from headworks.system.nodes.exchange_loop import ExchangeLoop, Round, is_rejection
-from headworks.system.nodes.peers import Question
 
 LISTING = Question("GET", "/v1/devices?limit=5000&redacted=1")
 LISTING_S = 120.0  # the timeout, on a slow link

@@ -18,32 +18,32 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from headworks.config.secrets import with_secrets
-from headworks.devices.last_seen import LastSeen
-from headworks.devices.table import SNAPSHOT_INTERVAL_S, DeviceTable
 from headworks.errors import Denied, Refused
 from headworks.foundation import installer
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.host.process_log import log
-from headworks.model.alert_rules import RuleProgress
+from headworks.model.alarms.rules import RuleProgress
 from headworks.model.events import ProbeCompleted, RunReady, RunStatus
 from headworks.model.keys import names_in, request_in, request_key
 from headworks.model.report_limits import DETAIL_MAX
-from headworks.model.stages import TargetState
+from headworks.model.stage.specs import TargetState
 from headworks.model.state import Run, State
 from headworks.names import app_of, instance_of, unit_of
+from headworks.signals.last_seen import LastSeen
+from headworks.signals.table import SNAPSHOT_INTERVAL_S, DeviceTable
 from headworks.store import Store
+from headworks.system.alarms.rule_progress import SharedProgress
 from headworks.system.boot.messages import is_accepted
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
 from headworks.system.runs.port_conflicts import port_conflict
 from headworks.system.runs.usage_meter import EVERY_S, Meter
+from headworks.system.stage.incidents import StageIncidents
 from headworks.system.unit_data.pushes import Pushes
-from headworks.system.unit_data.reports import Reporter
-from headworks.system.unit_data.rule_progress import SharedProgress
 from headworks.system.unit_data.shared_data import Writer
 from headworks.system.unit_data.shared_data_files import SharedTables
-from headworks.system.unit_data.stage_incidents import StageIncidents
+from headworks.system.unit_data.unit_reports import Reporter
 from headworks.values import Watch, open_values
 from headworks.values.embedded import Embedded
 

@@ -13,9 +13,9 @@ from headworks.core.draft import instances_of
 from headworks.core.supervision import dependencies, rollout
 from headworks.core.supervision.start_blockers import effect_of_pause
 from headworks.foundation.durations import span
+from headworks.model.scheduling.triggers import After, Data, File, Hours, StoreChange
 from headworks.model.specs import UnitSpec
 from headworks.model.state import NOT_READY, Instance, State, Status
-from headworks.model.triggers import After, Data, File, Hours, StoreChange
 from headworks.names import instance_of
 from headworks.schedules.windows import is_open
 from headworks.system.views.hanging_tasks import hanging_reason

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from headworks.core.scheduling import fire_times
 from headworks.foundation.durations import span
+from headworks.model.scheduling.triggers import Cron, Every
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, Now, State
-from headworks.model.triggers import Cron, Every
 
 PLANNED_MANY = 3
 LONG_S = 3600.0

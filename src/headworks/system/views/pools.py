@@ -10,7 +10,7 @@ from heapq import nsmallest
 import msgspec
 
 from headworks.core.scheduling import pools
-from headworks.model.pools import PoolUse
+from headworks.model.scheduling.pools import PoolUse
 from headworks.model.state import Instance, State
 
 NAMED_MAX = 5  # runs and waiting instances listed

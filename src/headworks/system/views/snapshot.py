@@ -12,8 +12,8 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 
-from headworks.model.resource_limits import CgroupUsage
 from headworks.model.state import Instance, Now, State, Status
+from headworks.model.supervision.resource_limits import CgroupUsage
 from headworks.names import split_app
 
 GONE = "the process exited, but its exit could not be recorded"

@@ -21,9 +21,9 @@ from msgspec.structs import replace
 from headworks.core.scheduling.fire_times import firings, next_instant
 from headworks.core.scheduling.fire_triggers import after_pause, describe
 from headworks.core.supervision.operator_requests import NEVER
+from headworks.model.scheduling.triggers import Cron, Every, Hours
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now, State, TriggerState
-from headworks.model.triggers import Cron, Every, Hours
 from headworks.schedules.windows import changes, is_open
 
 FIRINGS_MAX = 1000

@@ -23,7 +23,7 @@ from headworks.connectors.http.declaration import extra_headers, outcome_of
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.durations import duration
 from headworks.foundation.http_session import REDIRECT_STATUSES, HttpSession, Response, retry_after_s
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.stage.tls import client_context, current_outbound, trust_hint
 
 REDIRECTS_MAX = 5

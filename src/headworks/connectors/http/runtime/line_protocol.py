@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 from headworks.connectors.http.declaration import listed_names
 from headworks.errors import Refused
-from headworks.model.device_values import example
-from headworks.model.field_types import FLOAT64, FRACTIONAL, INT64, NON_FINITE, coerce, fits
+from headworks.model.records.field_types import FLOAT64, FRACTIONAL, INT64, NON_FINITE, coerce, fits
+from headworks.model.signals.device_values import example
 from headworks.records.typed_records import declared_types, field_text
 from headworks.stage.transforms.payloads import documents
 from headworks.streams.log.record_batch import Record

@@ -9,7 +9,7 @@ from headworks.connectors.http.runtime.endpoint import HttpEndpoint
 from headworks.connectors.http.runtime.pages import PagedPoll
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.durations import duration
-from headworks.model.device_readings import SourceStatus
+from headworks.model.signals.device_readings import SourceStatus
 from headworks.stage.live_source import LiveSource, malformed
 from headworks.stage.missed_input import PollSchedule
 from headworks.stage.route import Route

@@ -31,7 +31,7 @@ from headworks.connectors.http.runtime.json_bodies import FORM, records_in
 from headworks.errors import Refused
 from headworks.foundation.http_server import HttpServer, json_response
 from headworks.host.stage_workers import ADDRESSES_VARIABLE, inherited_listeners
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.native import event_loop
 from headworks.stage.interface import Backlog
 from headworks.stage.live_source import LiveSource

@@ -17,7 +17,7 @@ from headworks.connectors.modbus.runtime.driver import ModbusDriver, ModbusSessi
 from headworks.connectors.modbus.runtime.register_table import register_table
 from headworks.errors import Refused
 from headworks.foundation import installer
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.stage.polling.source import PolledSource
 from headworks.stage.route import Route
 

@@ -27,7 +27,7 @@ from headworks.connectors.mqtt.runtime.overload import FULL_SHARE_MIN, Bursts, P
 from headworks.connectors.mqtt.runtime.packets import PUBACK, Message, PacketStream, acknowledgements
 from headworks.connectors.mqtt.runtime.window import InflightWindow
 from headworks.errors import Unavailable
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.native import tcp
 from headworks.native.polling import is_readable, ready
 from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, malformed

@@ -17,8 +17,8 @@ from headworks.connectors.mqtt.declaration import FILTER_BYTES_MAX, filters_in, 
 from headworks.connectors.mqtt.runtime.connection import MqttConnection, new_client_id
 from headworks.errors import NotFound
 from headworks.foundation.sizes import pluralize
-from headworks.model.stages import Address
-from headworks.stage.devices.background_source import first_few
+from headworks.model.stage.specs import Address
+from headworks.stage.signals.background_source import first_few
 from headworks.stage.transforms.field_proposal import proposed_fields
 from headworks.streams.log.record_batch import Record
 

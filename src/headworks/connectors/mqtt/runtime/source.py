@@ -19,9 +19,9 @@ from headworks.connector_api.claims import digest
 from headworks.connectors.mqtt.declaration import BROKER_QUEUE, filters_in, without_share
 from headworks.connectors.mqtt.runtime.connection import QOS_0_WARNING, MqttConnection, new_client_id
 from headworks.errors import Error
-from headworks.model.device_readings import SourceStatus
-from headworks.model.positions import Position
-from headworks.model.stage_home import StageHome
+from headworks.model.signals.device_readings import SourceStatus
+from headworks.model.stage.home import StageHome
+from headworks.model.stage.positions import Position
 from headworks.native.machine import machine_id
 from headworks.stage import memory
 from headworks.stage.live_source import BATCH_RECORDS_MAX, LiveSource

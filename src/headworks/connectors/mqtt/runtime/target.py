@@ -10,7 +10,7 @@ import msgspec
 from headworks.connectors.mqtt.declaration import PLACEHOLDER
 from headworks.connectors.mqtt.runtime.connection import QOS_0_WARNING, MqttConnection, new_client_id
 from headworks.errors import Refused, Unavailable
-from headworks.model.positions import Position
+from headworks.model.stage.positions import Position
 from headworks.stage.group_target import GroupTarget
 from headworks.stage.interface import RolledBack
 from headworks.stage.route import Route

@@ -9,7 +9,7 @@ import msgspec
 from headworks.connector_api.lists.device_lists import column_types
 from headworks.connector_api.polling.fields import RESERVED
 from headworks.connectors.opcua.runtime.variables import Variable
-from headworks.model.field_types import FLOAT64, TEXT, FieldType
+from headworks.model.records.field_types import FLOAT64, TEXT, FieldType
 from headworks.records.typed_records import types_header
 from headworks.streams.log.record_batch import Record
 

@@ -36,8 +36,8 @@ from headworks.connectors.opcua.runtime.limits import Limits, lowered, status_of
 from headworks.connectors.opcua.runtime.revisions import revised_s
 from headworks.errors import Unavailable
 from headworks.foundation.control_characters import one_line, strip_controls
-from headworks.model.field_types import FLOAT64, fits
-from headworks.model.stages import Address
+from headworks.model.records.field_types import FLOAT64, fits
+from headworks.model.stage.specs import Address
 
 TIMEOUT_S = 10
 SESSION_S = 30  # controllers allow few sessions, so abandoned ones must expire soon

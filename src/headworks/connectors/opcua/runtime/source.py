@@ -23,18 +23,18 @@ from headworks.connectors.opcua.runtime.session import OpcUaSession, Reading, co
 from headworks.connectors.opcua.runtime.subscription import OpcUaSubscription, Update
 from headworks.connectors.opcua.runtime.variables import Variable, declared_variables, subtree_variables
 from headworks.foundation.durations import duration
-from headworks.model.device_readings import DeviceFault, SourceStatus
-from headworks.model.field_types import FLOAT64, TEXT, FieldType
+from headworks.model.records.field_types import FLOAT64, TEXT, FieldType
+from headworks.model.signals.device_readings import DeviceFault, SourceStatus
 from headworks.native import event_loop
 from headworks.records.event_order import ORDER_HEADER
 from headworks.records.typed_records import types_header
-from headworks.stage.devices.background_source import BackgroundSource, first_few
-from headworks.stage.devices.clock_offsets import OFFSET_MS_MAX, ClockOffsets
-from headworks.stage.devices.device_time import ARRIVAL_TYPES, stamp
-from headworks.stage.devices.named_values import publish_values
 from headworks.stage.interface import Preview
 from headworks.stage.missed_input import Cause, PollSchedule
 from headworks.stage.route import Route
+from headworks.stage.signals.background_source import BackgroundSource, first_few
+from headworks.stage.signals.clock_offsets import OFFSET_MS_MAX, ClockOffsets
+from headworks.stage.signals.device_time import ARRIVAL_TYPES, stamp
+from headworks.stage.signals.named_values import publish_values
 from headworks.streams.log.record_batch import Record
 
 _TYPES = {"value": FLOAT64, "text": TEXT, "quality": TEXT, "status": TEXT, "source_time": FieldType("timestamptz")}

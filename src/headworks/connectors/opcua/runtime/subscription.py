@@ -31,7 +31,7 @@ from headworks.connectors.opcua.runtime.session import (
 from headworks.connectors.opcua.runtime.variables import Variable, subtree_variables
 from headworks.errors import Unavailable
 from headworks.foundation.durations import backoff_s
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.stage.missed_input import Cause, MissedInput
 
 CHECK_S = 5.0

@@ -12,8 +12,8 @@ from headworks.connectors.opcua.declaration import NAME_CHARS_MAX
 from headworks.connectors.opcua.lists import ROW_FIELDS_MAX
 from headworks.connectors.opcua.runtime.browsing import BrowsePath, node_id_text, unlisted_warning, walk
 from headworks.connectors.opcua.runtime.session import OpcUaSession, Reading
-from headworks.model.stages import StageSpec
-from headworks.stage.devices.device_time import KeyOrder
+from headworks.model.stage.specs import StageSpec
+from headworks.stage.signals.device_time import KeyOrder
 
 SUBTREE_NODES_MAX = 2 * TAGS_MAX
 

@@ -23,7 +23,7 @@ from headworks.connectors.parquet.s3 import LOCATION
 from headworks.errors import Conflict, Unavailable
 from headworks.foundation.durations import backoff_s
 from headworks.foundation.outbound import Outbound
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.stage.tls import current_outbound
 
 TIMEOUT = "60s"

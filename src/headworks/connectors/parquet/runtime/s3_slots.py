@@ -8,7 +8,7 @@ from headworks.connectors.parquet.runtime.s3_storage import STATE
 from headworks.connectors.parquet.runtime.s3_target import S3Target
 from headworks.history.files.file_names import tags_after
 from headworks.history.files.original_files import file_prefix
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.specs import stage_of_group
 from headworks.stage.route import Route
 
 

@@ -38,8 +38,8 @@ from headworks.history.files.origin import stage_origin
 from headworks.history.files.original_files import Head, RecordBuffer
 from headworks.history.files.parquet_columns import Columns
 from headworks.history.files.recorded_gaps import RecordedGaps
-from headworks.model.positions import Position
-from headworks.model.stages import Address
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import Address
 from headworks.stage.route import Route
 
 STAGED = b"headworks.staged"  # metadata of `last`: the final name of each staged file

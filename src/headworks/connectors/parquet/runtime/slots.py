@@ -13,7 +13,7 @@ from headworks.errors import Unavailable
 from headworks.foundation import files
 from headworks.history.files.file_names import tags_after
 from headworks.history.files.original_files import file_prefix
-from headworks.model.stages import stage_of_group
+from headworks.model.stage.specs import stage_of_group
 from headworks.native.files import open_descriptor
 from headworks.native.locks import lock_file
 from headworks.stage.route import Route

@@ -45,8 +45,8 @@ from headworks.history.files.parquet_columns import Columns
 from headworks.history.files.recorded_gaps import RECORDED_GAPS, RECORDED_GAPS_MAX, RecordedGaps
 from headworks.history.files.storage import DirectoryStorage
 from headworks.history.topic_coverage import TopicCoverage
-from headworks.model.positions import Position
-from headworks.model.stages import Address
+from headworks.model.stage.positions import Position
+from headworks.model.stage.specs import Address
 from headworks.native.files import open_descriptor
 from headworks.native.locks import lock_file
 from headworks.stage.notices import Notices

@@ -26,8 +26,8 @@ from headworks.connectors.postgresql.runtime.captured_tables import (
 from headworks.connectors.postgresql.runtime.database import qualified
 from headworks.connectors.postgresql.runtime.reader import PostgresqlReader
 from headworks.errors import Conflict, Denied, Error, Unavailable
-from headworks.model.field_types import TEXT
-from headworks.model.stages import Address
+from headworks.model.records.field_types import TEXT
+from headworks.model.stage.specs import Address
 
 SLOT_PREFIX = "headworks_capture_"
 SPARE_SLOTS = 2  # remain free for backups and standbys

@@ -15,7 +15,7 @@ import msgspec
 
 from headworks.connectors.postgresql.runtime.captured_tables import CapturedColumn
 from headworks.connectors.postgresql.runtime.pgoutput import Values
-from headworks.model.field_types import FRACTIONAL, INTEGER_BITS, JSON, JSON_NULL, FieldType
+from headworks.model.records.field_types import FRACTIONAL, INTEGER_BITS, JSON, JSON_NULL, FieldType
 from headworks.records.captured_changes import (
     END_KEY,
     TABLE_HEADER,

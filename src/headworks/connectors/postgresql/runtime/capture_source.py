@@ -39,8 +39,8 @@ from headworks.connectors.postgresql.runtime.reader import PostgresqlReader
 from headworks.connectors.postgresql.runtime.replication import ReplicationConnection
 from headworks.connectors.postgresql.runtime.type_watch import TypeWatch
 from headworks.errors import Conflict, Error, Unavailable
-from headworks.model.positions import Position
-from headworks.model.stage_home import plain_location
+from headworks.model.stage.home import plain_location
+from headworks.model.stage.positions import Position
 from headworks.records.captured_changes import Operation
 from headworks.stage import memory
 from headworks.stage.databases.database import quoted

@@ -11,7 +11,7 @@ import zlib
 from typing import NamedTuple
 
 from headworks.connector_api.claims import digest
-from headworks.model.field_types import FieldType
+from headworks.model.records.field_types import FieldType
 from headworks.stage.databases.database import quoted
 
 _TABLE_MARK = struct.Struct(">HII")  # the last column, and checksums of the column versions and of the files

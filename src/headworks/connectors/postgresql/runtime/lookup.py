@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from headworks.connectors.postgresql.runtime.reader import PostgresqlReader
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.stage.transforms.lookup_sources import Clients, TableLookup
 
 

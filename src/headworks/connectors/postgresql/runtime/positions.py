@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from contextlib import closing
 
-from headworks.model.stage_home import plain_location
+from headworks.model.stage.home import plain_location
 from headworks.stage.positions.table_slots import TableSlots
 from headworks.stage.positions.writer import Location
 from headworks.stage.route import Route

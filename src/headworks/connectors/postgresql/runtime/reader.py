@@ -14,7 +14,7 @@ from psycopg.pq import TransactionStatus
 
 from headworks.connectors.postgresql.runtime.database import PostgresqlDatabase
 from headworks.errors import Conflict
-from headworks.model.field_types import (
+from headworks.model.records.field_types import (
     FRACTIONAL,
     INTEGER_BITS,
     JSON,

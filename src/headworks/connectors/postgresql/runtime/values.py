@@ -16,8 +16,8 @@ from typing import Any
 import msgspec
 
 from headworks.errors import Refused
-from headworks.model.device_values import parse_number
-from headworks.model.field_types import JSON, NON_FINITE, TEXT, FieldType, decimal_digits, fits, infer_type
+from headworks.model.records.field_types import JSON, NON_FINITE, TEXT, FieldType, decimal_digits, fits, infer_type
+from headworks.model.signals.device_values import parse_number
 from headworks.records.typed_records import binary_field, encode_exact, field_text
 from headworks.stage.databases.column_values import (
     EPOCH,

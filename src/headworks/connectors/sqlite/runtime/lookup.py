@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from headworks.connectors.sqlite.runtime.reader import SqliteReader
-from headworks.model.stages import Address
+from headworks.model.stage.specs import Address
 from headworks.stage.transforms.lookup_sources import Clients, TableLookup
 
 

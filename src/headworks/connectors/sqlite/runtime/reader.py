@@ -16,7 +16,7 @@ from typing import Any
 
 from headworks.connectors.sqlite.runtime.database import SqliteDatabase
 from headworks.model.escaping import encode_json
-from headworks.model.field_types import BYTES, DECIMAL, FLOAT64, INT64, TEXT, FieldType
+from headworks.model.records.field_types import BYTES, DECIMAL, FLOAT64, INT64, TEXT, FieldType
 from headworks.records.record_fields import text_of
 from headworks.records.typed_records import CACHED_HEADERS_MAX, binary_field, types_header
 from headworks.stage.databases.database import quoted

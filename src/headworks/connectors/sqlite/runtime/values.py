@@ -13,8 +13,8 @@ from math import inf, isfinite
 from typing import Any
 
 from headworks.errors import Refused
-from headworks.model.device_values import NUMERIC, parse_number
-from headworks.model.field_types import BYTES, FRACTIONAL, INTEGER_BITS, JSON, FieldType
+from headworks.model.records.field_types import BYTES, FRACTIONAL, INTEGER_BITS, JSON, FieldType
+from headworks.model.signals.device_values import NUMERIC, parse_number
 from headworks.records.typed_records import DOUBLE_DIGITS, encode_exact
 from headworks.stage.databases.column_values import (
     BINARY,

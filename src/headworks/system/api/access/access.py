@@ -11,8 +11,8 @@ from msgspec import Meta, Struct
 
 from headworks.errors import Conflict, NotFound, Refused, Unavailable
 from headworks.host.authorized_keys import fingerprint, parse_public_key
-from headworks.model.grants import SHORT_ID_CHARS, AccessGrant, AccessRecords
-from headworks.model.merged_response import Unreachable
+from headworks.model.access.grants import SHORT_ID_CHARS, AccessGrant, AccessRecords
+from headworks.model.cluster.merged_response import Unreachable
 from headworks.nodes.identity import require_server
 from headworks.roles import Role
 from headworks.system.access import propagation

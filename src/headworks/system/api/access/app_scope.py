@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from headworks.errors import Denied, Unavailable
-from headworks.model.proxy import ACCOUNT_SECRET
+from headworks.model.supervision.proxy import ACCOUNT_SECRET
 from headworks.names import app_of, split_node
 from headworks.roles import includes, name_in_app, outside_app
 from headworks.system.api.access.caller import Caller

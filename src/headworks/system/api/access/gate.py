@@ -11,7 +11,7 @@ from typing import Any
 
 from headworks.errors import Error
 from headworks.foundation.http_server import error_response
-from headworks.model.grants import role_of
+from headworks.model.access.grants import role_of
 from headworks.roles import grant_ended
 from headworks.system.api.access.caller import SCOPE_KEY, Caller
 from headworks.system.api.context import ApiContext

@@ -11,14 +11,14 @@ import json
 import msgspec
 
 from headworks.errors import NotFound, from_dict
-from headworks.model.assignments import NodeReport
+from headworks.model.cluster.assignments import NodeReport
 from headworks.names import unit_of
 from headworks.nodes.identity import Peer
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, is_set
-from headworks.system.nodes.members import not_found
-from headworks.system.nodes.membership import ONE_NODE
+from headworks.system.cluster.members import not_found
+from headworks.system.cluster.membership import ONE_NODE
 from headworks.system.replicas.guards import hand_over_leaders, protect_from_drain
 
 BODY_BYTES_MAX = 1000

@@ -1,6 +1,6 @@
 """Lists the machines that claim the name of an edge node, and lets an operator choose one.
 
-Read next: `system/nodes/edge/name_claim.py`.
+Read next: `system/cluster/edge/name_claim.py`.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ from typing import Literal
 import msgspec
 
 from headworks.errors import NotFound, Refused
-from headworks.model.name_claims import CHOICES, CLAIMS, Choice, WaitingCopy, copy_id
+from headworks.model.cluster.name_claims import CHOICES, CLAIMS, Choice, WaitingCopy, copy_id
 from headworks.nodes.identity import require_server
 from headworks.store import Delete, Put, Store
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of
-from headworks.system.nodes.members import ALIVE, Seen, not_found
-from headworks.system.nodes.mirror import decode, encode
+from headworks.system.cluster.members import ALIVE, Seen, not_found
+from headworks.system.cluster.mirror import decode, encode
 
 BODY_BYTES_MAX = 1000
 

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from typing import Self
 
 from headworks.host.machine.inventory import read_inventory
-from headworks.model.inventory import Inventory
-from headworks.model.merged_response import MergedResponse
+from headworks.model.cluster.inventory import Inventory
+from headworks.model.cluster.merged_response import MergedResponse
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.nodes.apps.capabilities import probe_capabilities
+from headworks.system.cluster.apps.capabilities import probe_capabilities
 
 
 class InventoryList(MergedResponse, frozen=True):

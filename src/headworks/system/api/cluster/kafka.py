@@ -1,4 +1,4 @@
-"""The registration of an edge node with the hosted Kafka cluster. See `system/nodes/edge/edge_kafka.py`."""
+"""The registration of an edge node with the hosted Kafka cluster. See `system/cluster/edge/edge_kafka.py`."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class KafkaAccount(msgspec.Struct, frozen=True):
 @endpoint("POST", "/v1/nodes/kafka/account", role="admin", body=KafkaPassword, edges=True)
 async def register_kafka_account(context: ApiContext, http: Http) -> KafkaAccount:
     """Set the calling edge node's password in the hosted Kafka cluster."""
-    from headworks.system.nodes.edge.edge_kafka import create_account
+    from headworks.system.cluster.edge.edge_kafka import create_account
 
     body = await body_of(http, KafkaPassword, BODY_BYTES_MAX)
     if (edge := calling_edge(http)) is None:

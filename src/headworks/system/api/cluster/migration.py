@@ -1,4 +1,4 @@
-"""The requests of `hw topic migrate`. Read next: `system/nodes/topics/hosted_topics.py`."""
+"""The requests of `hw topic migrate`. Read next: `system/cluster/topics/hosted_topics.py`."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from importlib.util import find_spec
 import msgspec
 
 from headworks.errors import Error, NotFound
-from headworks.model.stages import SHARED, without_topic_options
+from headworks.model.stage.specs import SHARED, without_topic_options
 from headworks.nodes.topic_location import HostedKafka
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of
-from headworks.system.nodes.membership import ONE_NODE
+from headworks.system.cluster.membership import ONE_NODE
 
 PATH = "/v1/nodes/topics/migration"
 BODY_BYTES_MAX = 1 << 20
@@ -54,7 +54,7 @@ async def node_migration(context: ApiContext, http: Http) -> NodeMigration:
 @endpoint("POST", PATH, role="admin", body=MigrationBody)
 async def advance_migration(context: ApiContext, http: Http) -> MigrationShape:
     """Pause or switch the topics for a running `hw topic migrate`, and show the state of all servers."""
-    from headworks.system.nodes.peers import Question
+    from headworks.system.cluster.peers import Question
 
     body, shared, members = (
         await body_of(http, MigrationBody, BODY_BYTES_MAX),

@@ -1,7 +1,7 @@
 """Cluster membership, for `hw node`, and the location of the cluster store, for `hw store move`.
 
-Other nodes may call endpoints with `nodes=True` through `system/nodes/listener.py`, and joining machines those with
-`guests=True`. The implementation is in `system/nodes/membership.py`.
+Other nodes may call endpoints with `nodes=True` through `system/cluster/listener.py`, and joining machines those with
+`guests=True`. The implementation is in `system/cluster/membership.py`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from starlette.responses import PlainTextResponse, Response
 import headworks
 from headworks.errors import Conflict, NotFound, Refused
 from headworks.home import Layout
-from headworks.model.fleet import abandoned_records
+from headworks.model.cluster.fleet import abandoned_records
 from headworks.nodes.calls import STORE_PATH
 from headworks.nodes.invitation import VALID_S
 from headworks.nodes.setup_files import manifest, read_chunk
@@ -28,15 +28,15 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.monitoring.redundancy import protect_data
 from headworks.system.api.request_body import body_of, caller_of, calling_edge, calling_node, is_set
 from headworks.system.api.streaming.topics import check_removal
-from headworks.system.nodes import admission
-from headworks.system.nodes.admission import Admitted, NewNode
-from headworks.system.nodes.membership import ONE_NODE, JoinedNode, Nodes, Settings
-from headworks.system.nodes.store.store_location import STORE_UNITS_PATH, StoreNotice, StoreUnits
+from headworks.system.cluster import admission
+from headworks.system.cluster.admission import Admitted, NewNode
+from headworks.system.cluster.membership import ONE_NODE, JoinedNode, Nodes, Settings
+from headworks.system.cluster.store.store_location import STORE_UNITS_PATH, StoreNotice, StoreUnits
 from headworks.system.replicas.guards import protect_quorums
 from headworks.system.secrets.queued_secrets import discard_queued
 
 if TYPE_CHECKING:
-    from headworks.system.nodes.store.cluster_store import ClusterStore
+    from headworks.system.cluster.store.cluster_store import ClusterStore
 
 BODY_BYTES_MAX = 64 * 1024
 
@@ -355,14 +355,14 @@ def _cluster_store(context: ApiContext) -> ClusterStore:
 async def move(context: ApiContext, http: Http) -> StorePlaceShape:
     """Migrate the cluster store to another location."""
     shared, body = _cluster_store(context), await body_of(http, NewPlace, BODY_BYTES_MAX)
-    from headworks.system.nodes.store.store_move import move_store
+    from headworks.system.cluster.store.store_move import move_store
 
     await move_store(shared, body.address, replacing=body.replace, force=body.force)
     return await _describe_store(shared)
 
 
 async def _describe_store(shared: ClusterStore) -> StorePlaceShape:
-    from headworks.system.nodes.store.store_server import version_warning
+    from headworks.system.cluster.store.store_server import version_warning
 
     return StorePlaceShape(shared.place.address, shared.place.node, await version_warning(shared))
 
@@ -377,7 +377,7 @@ async def store_server(context: ApiContext, http: Http) -> StorePlaceShape:
 @endpoint("GET", STORE_UNITS_PATH, role="admin", nodes=True)
 async def store_units(context: ApiContext, http: Http) -> StoreUnits:
     """List the units of an app that serve the cluster store on this node."""
-    from headworks.system.nodes.store.store_server import local_units
+    from headworks.system.cluster.store.store_server import local_units
 
     shared, state, app = _cluster_store(context), context.controller.state, http.path_params["app"]
     return StoreUnits(await asyncio.to_thread(local_units, shared.home, state, shared.place.address, app))
@@ -398,7 +398,7 @@ async def place(context: ApiContext, http: Http) -> StoreNotice:
 @endpoint("POST", STORE_PATH, role="admin", query=("check",), body=StoreNotice, nodes=True)
 async def follow(context: ApiContext, http: Http) -> StoreNotice:
     """Switch to the cluster store's new location; `check=1` only tests access."""
-    from headworks.system.nodes.store.store_move import SWITCH_S, probe_location
+    from headworks.system.cluster.store.store_move import SWITCH_S, probe_location
 
     shared, notice = _cluster_store(context), await body_of(http, StoreNotice, BODY_BYTES_MAX)
     if is_set(http, "check"):
@@ -431,7 +431,7 @@ async def confirm_location(context: ApiContext, http: Http) -> ConfirmedLocation
 @endpoint("POST", f"{STORE_PATH}/recovery", role="admin")
 async def recover_hosted_store(context: ApiContext, http: Http) -> ConfirmedLocation:
     """Recover a hosted cluster store that has lost its majority into this node's embedded store."""
-    from headworks.system.nodes.store.store_recovery import recover_store
+    from headworks.system.cluster.store.store_recovery import recover_store
 
     shared = _store_node(context).cluster_store
     await recover_store(shared, context.controller.state, list(context.nodes.peers.names))

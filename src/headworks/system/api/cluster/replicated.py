@@ -10,10 +10,10 @@ import msgspec
 from headworks.config.differences.compare import changed_definition
 from headworks.config.recipes.definitions import read_definitions
 from headworks.errors import NotFound, Refused
-from headworks.model.replication import Definition, ServiceHealth, health_of
+from headworks.model.cluster.replication import Definition, ServiceHealth, health_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.history.recording import attach_plan
+from headworks.system.api.events.recording import attach_plan
 from headworks.system.api.request_body import body_of, is_set
 from headworks.system.replicas.catalog import ReplicaExchange, StepDown
 from headworks.system.replicas.changes import check_node, commit_change

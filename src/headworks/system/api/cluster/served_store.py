@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from headworks.store.engine import Engine
     from headworks.system.api.context import ApiContext
-    from headworks.system.nodes.membership import JoinedNode
+    from headworks.system.cluster.membership import JoinedNode
 
 EDGE_DISCOVERY_S = 5.0  # for this server to learn of a new edge node, or to read the releases after its start
 NOT_HERE = 1008  # the WebSocket close code
@@ -39,7 +39,7 @@ def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
 
 
 def tunnel_endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
-    """The handler of /v1/nodes/tunnel: see `nodes/edge/tunnels.py`."""
+    """The handler of /v1/nodes/tunnel: see `cluster/edge/tunnels.py`."""
 
     async def tunnel(socket: WebSocket) -> None:
         await socket.accept()
@@ -52,7 +52,7 @@ def tunnel_endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None
 
 async def _edge_view(node: JoinedNode | None, edge: str) -> Engine | None:
     """The restricted store, or None if this server cannot determine the permissions."""
-    from headworks.system.nodes.edge.edge_store import EdgeView
+    from headworks.system.cluster.edge.edge_store import EdgeView
 
     if node is None or node.identity.edge:
         return None

@@ -1,1 +1,1 @@
-"""The unit API, and endpoints for the data that units share: values, reports, messages and the store."""
+"""The unit API, and endpoints for the data that units share: their own reports, messages and the store."""

@@ -12,7 +12,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.data.store import store_with
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import number
-from headworks.system.triggers.store_changes import concerns, parent
+from headworks.system.scheduling.store_changes import concerns, parent
 
 
 class ChangeShape(msgspec.Struct, frozen=True):

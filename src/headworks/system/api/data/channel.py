@@ -38,14 +38,14 @@ import msgspec
 from starlette.websockets import WebSocket
 
 from headworks.errors import Error, Refused, Unavailable
-from headworks.model.alert_rules import RuleProgress
+from headworks.model.alarms.rules import RuleProgress
 from headworks.model.events import HistoryEvent
-from headworks.model.stages import TargetState
+from headworks.model.stage.specs import TargetState
 from headworks.system.api.context import ApiContext
-from headworks.system.api.data.given_values import salvage_readings
 from headworks.system.api.request_body import unit_of
+from headworks.system.api.signals.given_values import salvage_readings
 from headworks.system.api.websocket import WebSocketConnection
-from headworks.system.unit_data import reports
+from headworks.system.unit_data import unit_reports
 from headworks.system.unit_data.shared_data import Head
 from headworks.system.unit_data.unit_data import CallingRun
 from headworks.values import Reading, Watch
@@ -202,7 +202,7 @@ class UnitConnection(WebSocketConnection):
             data = base64.b64decode(message.report, validate=True) if message.base64 else message.report.encode()
         except (binascii.Error, ValueError):
             raise Refused("cannot decode the report: invalid base64") from None
-        report = reports.reported(data, self._caller.run, self._context.clock.now().wall, message.id[:100])
+        report = unit_reports.reported(data, self._caller.run, self._context.clock.now().wall, message.id[:100])
         await self._unit_data.reporter.write(self._caller.instance, report)
         await self.send({"type": "kept", "id": message.id})
 

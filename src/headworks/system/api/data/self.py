@@ -20,13 +20,15 @@ from headworks.connector_api.registry import parse_address
 from headworks.core.releases.deployed_apps import release_of
 from headworks.errors import NotFound, Unavailable
 from headworks.model.specs import UnitSpec
-from headworks.model.stage_home import StageHome
-from headworks.model.stages import group_of, is_topic
+from headworks.model.stage.home import StageHome
+from headworks.model.stage.specs import group_of, is_topic
 from headworks.model.state import State
-from headworks.system import stage_history, stage_memory, stage_wiring
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, content, unit_of
+from headworks.system.stage import history as stage_history
+from headworks.system.stage import memory as stage_memory
+from headworks.system.stage import wiring as stage_wiring
 
 READY_S_MAX = 30.0
 MEMORY_BYTES_MAX = 64 * 1024  # of one request

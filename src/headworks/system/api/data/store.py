@@ -8,7 +8,7 @@ All entries are readable, because they hold no secrets, but only the platform wr
 Each node has its own store. Keys below `/shared` are in the cluster store, so an entry below `/shared/user` is the same
 on every node.
 
-Read next: `headworks/store/` (the store), `system/triggers/store_changes.py` (the triggers).
+Read next: `headworks/store/` (the store), `system/scheduling/store_changes.py` (the triggers).
 """
 
 from __future__ import annotations

@@ -9,8 +9,8 @@ import msgspec
 from headworks.config.planning import Change
 from headworks.core.cluster.convergence import NodeRelease
 from headworks.model.changes import SettingChange
-from headworks.model.provisions import PendingRevocation
-from headworks.model.routes import Traffic
+from headworks.model.recipes.provisions import PendingRevocation
+from headworks.model.supervision.routes import Traffic
 
 ReleaseState = Literal["current", "upgrading", "going back", "released", "rolled back", "new"]
 

@@ -33,11 +33,11 @@ from headworks.host import platform_versions
 from headworks.host.releases.defects import check_usable
 from headworks.host.releases.folders import AppFolder
 from headworks.model.events import Event, UpgradeControlled, UpgradeRequested
-from headworks.model.installations import Installation
-from headworks.model.releases import OF_FILES, OF_PLATFORM, Deployment, Release
-from headworks.model.routes import public_urls
+from headworks.model.releases.installations import Installation
+from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, Deployment, Release
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import Now, Request, State
+from headworks.model.supervision.routes import public_urls
 from headworks.system.api import request_body
 from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext

@@ -1,7 +1,7 @@
 """The cluster-app side of the endpoints in `apps.py`.
 
-The data comes from the cluster store, so any node can serve these requests. `system/nodes/apps/cluster_apps.py` carries
-out the changes.
+The data comes from the cluster store, so any node can serve these requests. `system/cluster/apps/cluster_apps.py`
+carries out the changes.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from headworks.core.cluster.convergence import NodeRelease, missing_instances, n
 from headworks.core.releases.deployed_apps import release_of
 from headworks.core.releases.release_history import cluster_history
 from headworks.errors import Conflict, NotFound, Unavailable
-from headworks.model.assignments import ClusterApp, Ended, NodeAssignment
 from headworks.model.changes import SettingChange
-from headworks.model.placement import STAYS
-from headworks.model.releases import Release
+from headworks.model.cluster.assignments import ClusterApp, Ended, NodeAssignment
+from headworks.model.cluster.placement import STAYS
+from headworks.model.releases.releases import Release
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.app_shapes import (
     AppShape,
@@ -34,11 +34,11 @@ from headworks.system.api.deployment.app_shapes import (
     WaveShape,
 )
 from headworks.system.api.deployment.release_plan import plan_waves, release_settings
-from headworks.system.api.history.recording import attach_plan
+from headworks.system.api.events.recording import attach_plan
 from headworks.system.requests import validate_release
 
 if TYPE_CHECKING:
-    from headworks.system.nodes.apps.cluster_apps import ClusterApps
+    from headworks.system.cluster.apps.cluster_apps import ClusterApps
 
 
 REASONS_MAX = 5  # per app

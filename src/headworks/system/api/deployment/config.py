@@ -20,7 +20,7 @@ from headworks.model.limits import CONFIG_BYTES_MAX
 from headworks.model.specs import PlatformSpec
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.history.recording import record_plan
+from headworks.system.api.events.recording import record_plan
 from headworks.system.api.request_body import body_of, caller_of, is_set
 from headworks.system.api.supervision.requests import committed
 from headworks.system.requests import validate

@@ -21,11 +21,11 @@ from headworks.errors import NotFound
 from headworks.host.replaced_files import ReplacedFiles
 from headworks.model.changes import SettingChange
 from headworks.model.events import ConfigApplied
-from headworks.model.releases import OF_FILES, Release
+from headworks.model.releases.releases import OF_FILES, Release
 from headworks.model.state import State
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.release_plan import plan_waves
-from headworks.system.api.history.recording import record_plan
+from headworks.system.api.events.recording import record_plan
 from headworks.system.api.supervision.requests import committed
 from headworks.system.requests import validate
 from headworks.system.requests.request_chain import apply_request, request_chain

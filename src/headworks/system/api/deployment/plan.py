@@ -15,7 +15,7 @@ from headworks.host.containers.pins import Pins, read_pins
 from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.shared_sources import pins_file
 from headworks.model.changes import SettingChange
-from headworks.model.releases import Release
+from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext

@@ -18,11 +18,11 @@ from headworks.core.releases.upgrade_waves import Units, changed_units, restarts
 from headworks.errors import Denied, Unavailable
 from headworks.foundation.redact import Redactor
 from headworks.model.changes import SettingChange
-from headworks.model.releases import Release, is_release_task
+from headworks.model.releases.releases import Release, is_release_task
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.system.api.access.caller import Caller
 from headworks.system.api.context import ApiContext
-from headworks.system.api.history.recording import record_plan
+from headworks.system.api.events.recording import record_plan
 from headworks.system.processes.actual_topics import actual_topics
 
 

@@ -8,14 +8,14 @@ import msgspec
 
 from headworks.config.secret_files import check_name, check_value
 from headworks.errors import Denied, NotFound, Unavailable
-from headworks.model.merged_response import Unreachable
-from headworks.model.secrets import SecretChange, SecretCopy, status_of
+from headworks.model.access.secrets import SecretChange, SecretCopy, status_of
+from headworks.model.cluster.merged_response import Unreachable
 from headworks.names import split_node
 from headworks.nodes.identity import edge_denied
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, calling_edge, is_set
-from headworks.system.nodes.peers import Question, decode_response
+from headworks.system.cluster.peers import Question, decode_response
 from headworks.system.secrets.distribution import ABSENT, RESPONSE_S, SecretCopies, SecretQuery, SecretTransfer
 from headworks.system.secrets.queued_secrets import discard_queued, queue_secret, queued_secrets
 

@@ -13,10 +13,10 @@ from headworks.host.data_directories import DataDirectory
 from headworks.host.disk_usage import used_bytes
 from headworks.host.offsite_status import OffsiteSummary, offsite_summary
 from headworks.host.service_data import data_conditions, data_root, last_backup, old_data
-from headworks.model.bindings import clients_of
+from headworks.model.cluster.merged_response import MergedResponse
 from headworks.model.limits import NAME
-from headworks.model.merged_response import MergedResponse
 from headworks.model.offsite import RECIPE, offsite_settings
+from headworks.model.recipes.bindings import clients_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.views.snapshot import Snapshot, actual_state

@@ -17,7 +17,7 @@ from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.shared_sources import ARCHIVE, NOTE
 from headworks.model.events import ReleasePrepared
 from headworks.model.limits import NAME, RELEASE
-from headworks.model.releases import Release
+from headworks.model.releases.releases import Release
 from headworks.model.state import State
 from headworks.nodes.identity import edge_denied
 from headworks.system.api.context import ApiContext

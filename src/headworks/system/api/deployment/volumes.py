@@ -24,10 +24,10 @@ from headworks.host.volumes.local import (
     stored_volumes,
     volumes_of,
 )
-from headworks.model.merged_response import MergedResponse
-from headworks.model.releases import OF_FILES
+from headworks.model.cluster.merged_response import MergedResponse
+from headworks.model.releases.releases import OF_FILES
 from headworks.model.state import State
-from headworks.model.volumes import VolumeKind, VolumeSpec
+from headworks.model.supervision.volumes import VolumeKind, VolumeSpec
 from headworks.names import app_of
 from headworks.native.accounts import effective_gid, effective_uid
 from headworks.system.api.context import ApiContext

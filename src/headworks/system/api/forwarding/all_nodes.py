@@ -25,16 +25,16 @@ from msgspec.structs import replace
 from starlette.responses import Response
 
 from headworks.errors import Error, NotFound
-from headworks.model.assignments import ClusterApp
-from headworks.model.merged_response import MergedResponse, NodeResponse, Unreachable
+from headworks.model.cluster.assignments import ClusterApp
+from headworks.model.cluster.merged_response import MergedResponse, NodeResponse, Unreachable
 from headworks.names import EVERY, Names, number_of, spellings, split_node, unit_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Endpoint, Http
 from headworks.system.api.forwarding import node_requests, other_nodes
 from headworks.system.api.forwarding.other_nodes import NodeResponses, Query
 from headworks.system.api.request_body import WAIT_S_MAX, number
-from headworks.system.nodes.membership import ONE_NODE
-from headworks.system.nodes.peers import Question, decode_response
+from headworks.system.cluster.membership import ONE_NODE
+from headworks.system.cluster.peers import Question, decode_response
 
 SUBJECT_PARAMETER = "about"  # query parameter for the subject of an event, which need not be a unit
 UNIT_PARAMETERS = ("name", SUBJECT_PARAMETER)  # query parameters that hold unit names

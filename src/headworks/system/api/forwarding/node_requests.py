@@ -23,14 +23,14 @@ from headworks import names
 from headworks.core.cluster.restart_order import AFTER_NODES, ROLLING_VERBS, predecessors
 from headworks.errors import NODE_UNAVAILABLE, Error, NotFound, Unavailable, from_dict
 from headworks.host.output.files import was_unit
-from headworks.model.merged_response import Unreachable
+from headworks.model.cluster.merged_response import Unreachable
 from headworks.names import EVERY, app_of, number_of, on_node, short, split_node, unit_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Endpoint, Http
 from headworks.system.api.forwarding import other_nodes
 from headworks.system.api.request_body import caller_of, content
 from headworks.system.api.supervision.requests import sanitize_text
-from headworks.system.nodes.peers import ALIVE, Question, decode_response
+from headworks.system.cluster.peers import ALIVE, Question, decode_response
 from headworks.system.replicas.guards import STOPPING_VERBS, protect_quorums
 
 ACCEPT_TIMEOUT_S = 60.0  # a node with thousands of units may take this long to commit a request

@@ -16,8 +16,8 @@ from headworks.errors import Error
 from headworks.names import Names, never, on_node, split_node
 from headworks.nodes.identity import require_server
 from headworks.system.api.context import ApiContext
-from headworks.system.nodes.members import not_found
-from headworks.system.nodes.peers import Question, decode_response
+from headworks.system.cluster.members import not_found
+from headworks.system.cluster.peers import Question, decode_response
 
 Query = Sequence[tuple[str, Any]]
 _PARAMETER = re.compile(r"{\w+(?::\w+)?}")

@@ -12,8 +12,8 @@ import msgspec
 
 from headworks.errors import Denied, NotFound, Refused, Unavailable
 from headworks.foundation.redact import digest_of
+from headworks.model.access.grants import SHORT_ID_CHARS, AccessGrant, Credential, role_of
 from headworks.model.changes import ChangeRecord
-from headworks.model.grants import SHORT_ID_CHARS, AccessGrant, Credential, role_of
 from headworks.roles import Role, grant_ended
 from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext

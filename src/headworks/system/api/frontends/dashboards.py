@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from headworks.model.dashboards import DashboardSpec
+from headworks.model.history.dashboards import DashboardSpec
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 

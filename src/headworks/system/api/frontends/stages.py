@@ -7,8 +7,8 @@ import msgspec
 from headworks import names
 from headworks.connector_api.registry import shown_address
 from headworks.errors import NotFound
-from headworks.model.merged_response import NodeResponse
-from headworks.model.stages import TargetState
+from headworks.model.cluster.merged_response import NodeResponse
+from headworks.model.stage.specs import TargetState
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 

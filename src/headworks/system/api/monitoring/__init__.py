@@ -1,1 +1,1 @@
-"""Endpoints for the platform's status, health, alerts and metrics."""
+"""Endpoints for the platform's status, health and metrics."""

@@ -29,7 +29,7 @@ from headworks.system.api.request_body import body_of
 from headworks.system.api.supervision.requests import committed
 from headworks.system.cleanup.disk_cleaner import by_kind
 from headworks.system.cleanup.removable import KEPT_ARCHIVE, removable
-from headworks.system.unit_data.reports import read
+from headworks.system.unit_data.unit_reports import read
 
 KEPT_LINES_MAX = 100_000  # the newest lines of a protected run's output
 KeptKind = Literal["release", "run", "archive"]

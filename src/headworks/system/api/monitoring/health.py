@@ -9,7 +9,7 @@ from msgspec import structs
 from starlette.responses import PlainTextResponse
 
 from headworks.errors import NotFound
-from headworks.model.health import SEPARATOR, HealthPart, HealthReport, all_parts
+from headworks.model.health.tree import SEPARATOR, HealthPart, HealthReport, all_parts
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import is_set, number

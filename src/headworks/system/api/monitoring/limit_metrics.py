@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from headworks.model.resource_limits import ResourceLimits
 from headworks.model.state import Instance
+from headworks.model.supervision.resource_limits import ResourceLimits
 from headworks.system.views.snapshot import Snapshot
 
 METRICS = {

@@ -17,7 +17,7 @@ import headworks
 from headworks.core.releases.deployed_apps import failed_release, release_name
 from headworks.errors import Error
 from headworks.host.platform_versions import Versions, versions_of
-from headworks.model.releases import OF_PLATFORM
+from headworks.model.releases.releases import OF_PLATFORM
 from headworks.streams.broker.usage import Usage, read_usage
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint

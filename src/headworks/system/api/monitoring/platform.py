@@ -15,19 +15,19 @@ import msgspec
 
 import headworks
 from headworks.host.offsite_status import OffsiteSummary, offsite_summary
-from headworks.model.conditions import Condition, Kind, merge_conditions, of_kind
-from headworks.model.fault_tolerance import FaultTolerance, Redundancy, assess
-from headworks.model.faults import Fault, faults_among, merge_faults
-from headworks.model.merged_response import MergedResponse, with_node_suffix
+from headworks.model.cluster.fault_tolerance import FaultTolerance, Redundancy, assess
+from headworks.model.cluster.merged_response import MergedResponse, with_node_suffix
+from headworks.model.health.conditions import Condition, Kind, merge_conditions, of_kind
+from headworks.model.health.faults import Fault, faults_among, merge_faults
 from headworks.model.offsite import offsite_settings
+from headworks.model.scheduling.triggers import OnStart
 from headworks.model.state import Status
-from headworks.model.triggers import OnStart
 from headworks.names import instance_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.apps import upgrade_notes
 from headworks.system.api.deployment.cluster_apps import without_node
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.history.logs import run_output
+from headworks.system.api.logs.logs import run_output
 from headworks.system.api.monitoring.redundancy import redundancy_of
 from headworks.system.health.sources.nodes import CLUSTER_STORE
 from headworks.system.processes.declared_topics import topics_trouble

@@ -12,16 +12,16 @@ from itertools import islice
 import msgspec
 
 import headworks
-from headworks.model.conditions import FAULT_KINDS, Condition, Kind
-from headworks.model.fault_tolerance import FaultTolerance, Redundancy, assess
-from headworks.model.faults import fault_id
-from headworks.model.merged_response import MergedResponse, with_node_suffix
+from headworks.model.cluster.fault_tolerance import FaultTolerance, Redundancy, assess
+from headworks.model.cluster.merged_response import MergedResponse, with_node_suffix
+from headworks.model.health.conditions import FAULT_KINDS, Condition, Kind
+from headworks.model.health.faults import fault_id
 from headworks.names import instance_of, on_node, unit_of
+from headworks.system.api.alarms.alerts import AlertShape, alert_for
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.apps import upgrade_notes
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.history.logs import run_output
-from headworks.system.api.monitoring.alerts import AlertShape, alert_for
+from headworks.system.api.logs.logs import run_output
 from headworks.system.api.monitoring.platform import CONDITIONS_MAX, unmet_names
 from headworks.system.api.monitoring.redundancy import redundancy_of
 from headworks.system.api.supervision.output_hints import hint
@@ -74,7 +74,7 @@ class PlatformProblem(msgspec.Struct, frozen=True):
     text: str
     fix: str = ""
     try_: str = msgspec.field(name="try", default="hw doctor")
-    fault: str = ""  # its ID, if the problem is a fault (`model/faults.py`)
+    fault: str = ""  # its ID, if the problem is a fault (`model/health/faults.py`)
     cluster_wide: bool = False
     id: str = ""  # this and the following fields are those of its condition
     kind: str = ""

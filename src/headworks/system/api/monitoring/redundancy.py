@@ -1,4 +1,4 @@
-"""Collects this node's facts for `model/fault_tolerance.py`, without contacting other nodes.
+"""Collects this node's facts for `model/cluster/fault_tolerance.py`, without contacting other nodes.
 
 Also guards `hw node rm`, from the last check-in of the node.
 """
@@ -12,8 +12,8 @@ from pathlib import Path
 from headworks.core.cluster.placement import matches
 from headworks.errors import Refused
 from headworks.home import Layout
-from headworks.model.fault_tolerance import Dependency, Redundancy, SingleCopy, unit_copies
-from headworks.model.placement import Node
+from headworks.model.cluster.fault_tolerance import Dependency, Redundancy, SingleCopy, unit_copies
+from headworks.model.cluster.placement import Node
 from headworks.model.specs import UnitSpec
 from headworks.names import short
 from headworks.system.api.context import ApiContext

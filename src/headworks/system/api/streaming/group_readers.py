@@ -10,10 +10,10 @@ from collections.abc import Container, Mapping, Sequence
 
 import msgspec
 
+from headworks.model.scheduling.trigger_input import TRIGGER_GROUP
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import TargetState, stage_of_group, units_of_group
+from headworks.model.stage.specs import TargetState, stage_of_group, units_of_group
 from headworks.model.state import State
-from headworks.model.trigger_input import TRIGGER_GROUP
 from headworks.names import unit_of
 
 LATE_S = 60.0  # a reader is late if its lag exceeds the records produced in this time …

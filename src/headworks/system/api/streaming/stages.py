@@ -12,15 +12,15 @@ import msgspec
 
 from headworks import names
 from headworks.errors import NotFound
-from headworks.model.record_counts import FINAL_OUTCOMES, RecordCounts
 from headworks.model.report_limits import DETAIL_MAX
-from headworks.model.stages import TargetState
+from headworks.model.stage.record_counts import FINAL_OUTCOMES, RecordCounts
+from headworks.model.stage.specs import TargetState
 from headworks.system.api.context import ApiContext
 from headworks.system.api.data.self import Done
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, unit_of
 from headworks.system.health.metrics import Sample
-from headworks.system.unit_data.stage_incidents import StageIncident
+from headworks.system.stage.incidents import StageIncident
 
 _TARGET_METRICS = {
     "headworks_stage_up": ("gauge", "1 if the stage can deliver records to the target"),

@@ -18,11 +18,11 @@ from headworks.model.specs import TopicSpec
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, unit_of
-from headworks.system.nodes.membership import ONE_NODE
+from headworks.system.cluster.membership import ONE_NODE
 from headworks.system.processes.actual_topics import actual_topics
 
 if TYPE_CHECKING:
-    from headworks.system.nodes.topics.cluster_topics import ClusterTopics
+    from headworks.system.cluster.topics.cluster_topics import ClusterTopics
 
 BODY_BYTES_MAX = 1024
 NAMES_MAX = 5
@@ -184,7 +184,7 @@ def _confirmation_required(text: str) -> Conflict:
 
 
 async def _with_records(context: ApiContext) -> list[str]:
-    from headworks.system.nodes.topics.cluster_topics import with_records
+    from headworks.system.cluster.topics.cluster_topics import with_records
 
     return await asyncio.to_thread(lambda: sorted(set(with_records(Path(context.home)))))
 

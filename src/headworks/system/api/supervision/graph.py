@@ -17,11 +17,11 @@ import msgspec
 from headworks import names
 from headworks.connector_api.registry import shown_address
 from headworks.errors import Error
-from headworks.model.conditions import Condition, Kind
+from headworks.model.health.conditions import Condition, Kind
+from headworks.model.scheduling.triggers import After, Data
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import is_topic, units_of_group
-from headworks.model.triggers import After, Data
-from headworks.model.unit_list import severity
+from headworks.model.stage.specs import is_topic, units_of_group
+from headworks.model.supervision.unit_list import severity
 from headworks.streams.broker.journal_topics import is_reserved
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint

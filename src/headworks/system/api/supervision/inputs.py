@@ -22,11 +22,11 @@ from headworks.errors import NotFound, Refused
 from headworks.home import watched_path
 from headworks.model.escaping import unescape
 from headworks.model.events import HistoryEvent
+from headworks.model.scheduling.trigger_input import InputItem, RunInput, TriggerInput
 from headworks.model.state import Instance, Request, State
-from headworks.model.trigger_input import InputItem, RunInput, TriggerInput
 from headworks.names import instance_of, short
-from headworks.system.triggers.streams_engine import StreamsEngine
-from headworks.system.triggers.topic_records import reread
+from headworks.system.scheduling.streams_engine import StreamsEngine
+from headworks.system.scheduling.topic_records import reread
 
 if TYPE_CHECKING:
     from headworks.system.api.context import ApiContext

@@ -27,7 +27,7 @@ from headworks import names
 from headworks.errors import Refused
 from headworks.host.output.pages import shape
 from headworks.model.events import HistoryEvent
-from headworks.model.health import HealthReport
+from headworks.model.health.tree import HealthReport
 from headworks.model.keys import names_in
 from headworks.model.state import State
 from headworks.system.api.context import ApiContext

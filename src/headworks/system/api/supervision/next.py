@@ -9,7 +9,7 @@ from operator import attrgetter
 from msgspec import structs
 
 from headworks import names
-from headworks.model.merged_response import MergedResponse, int_parameter
+from headworks.model.cluster.merged_response import MergedResponse, int_parameter
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import is_set, number

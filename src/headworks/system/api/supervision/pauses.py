@@ -10,7 +10,7 @@ from collections.abc import Mapping
 import msgspec
 
 from headworks.core.supervision.operator_requests import NEVER
-from headworks.model.merged_response import MergedResponse
+from headworks.model.cluster.merged_response import MergedResponse
 from headworks.model.state import Pause, State
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint

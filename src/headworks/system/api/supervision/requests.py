@@ -4,7 +4,7 @@ A request becomes an event for the loop, and the response is sent only after its
 durable. Resending it with the same ID is idempotent.
 
 Recent requests are in the state. All are in the journal `runtime/system/requests` until they are archived
-(`history/archives.py`). Requests to a session are in that session's journal, and are shown in the same form so that a
+(`events/archives.py`). Requests to a session are in that session's journal, and are shown in the same form so that a
 chain can be followed across both.
 """
 
@@ -27,12 +27,12 @@ from headworks.core.supervision import operator_requests
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.home import Layout
 from headworks.host.output.files import was_unit
-from headworks.model import selection
+from headworks.model.cluster.merged_response import MergedResponse
 from headworks.model.events import Event, Requested
 from headworks.model.limits import REQUEST_ARGS_BYTES_MAX
-from headworks.model.merged_response import MergedResponse
-from headworks.model.selection import Candidates, Selector
 from headworks.model.state import Now, Request, State, Verb
+from headworks.model.supervision import selection
+from headworks.model.supervision.selection import Candidates, Selector
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.record_batch import unpack
 from headworks.system.api.context import ApiContext

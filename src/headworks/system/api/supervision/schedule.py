@@ -13,11 +13,11 @@ from typing import Literal
 import msgspec
 
 from headworks.errors import Refused
+from headworks.model.cluster.merged_response import MergedResponse
 from headworks.model.events import HistoryEvent
-from headworks.model.merged_response import MergedResponse
+from headworks.model.scheduling.triggers import Manual, OnStart
 from headworks.model.specs import UnitSpec
 from headworks.model.state import State
-from headworks.model.triggers import Manual, OnStart
 from headworks.names import unit_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint

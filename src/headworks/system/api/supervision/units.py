@@ -15,15 +15,15 @@ from msgspec import structs
 
 from headworks import names
 from headworks.core.supervision import rollout
-from headworks.model.merged_response import MergedResponse, int_parameter, merged_errors
-from headworks.model.selection import Selector
+from headworks.model.cluster.merged_response import MergedResponse, int_parameter, merged_errors
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Exit, Instance, Run, Status
-from headworks.model.unit_list import ExitShape, ListedUnit, UnitQuery, UnitShape, select, with_texts
+from headworks.model.supervision.selection import Selector
+from headworks.model.supervision.unit_list import ExitShape, ListedUnit, UnitQuery, UnitShape, select, with_texts
 from headworks.names import number_of, split_app, split_node, unit_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.history.logs import stderr_tail
+from headworks.system.api.logs.logs import stderr_tail
 from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import is_set, number
 from headworks.system.views.hanging_tasks import hanging_reason
@@ -149,9 +149,9 @@ async def units(context: ApiContext, http: Http) -> Units:
     """List instances, optionally filtered by `name`, `label` (such as `team=plc`) and `app`.
 
     `filter` matches a substring of the name, state, reason or description. `show` selects a kind, such as problems, and
-    `sort` an order, descending with a leading `-`; `model/unit_list.py` lists both. `offset` and `limit` select a page.
-    `names=1` returns only names, `brief=1` omits CPU and memory usage, and `redacted=1` removes secrets before
-    filtering.
+    `sort` an order, descending with a leading `-`; `model/supervision/unit_list.py` lists both. `offset` and `limit`
+    select a page. `names=1` returns only names, `brief=1` omits CPU and memory usage, and `redacted=1` removes secrets
+    before filtering.
     """
     query = http.query_params
     unit_query = UnitQuery(query.get("filter", ""), query.get("show", "all"), query.get("sort", "name"))

@@ -8,12 +8,12 @@ from msgspec import Struct
 
 from headworks import names
 from headworks.errors import Refused
-from headworks.model.merged_response import NodeResponse
-from headworks.model.resource_limits import ResourceLimits
+from headworks.model.cluster.merged_response import NodeResponse
+from headworks.model.supervision.resource_limits import ResourceLimits
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.supervision.units import unit_shape
-from headworks.system.unit_data.reports import KEPT, Reports, read
+from headworks.system.unit_data.unit_reports import KEPT, Reports, read
 
 
 class UsageSample(Struct, frozen=True):

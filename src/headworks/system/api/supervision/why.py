@@ -8,17 +8,17 @@ from headworks import names
 from headworks.connector_api.registry import connectors_of
 from headworks.core.health.unit_limits import explain_limits
 from headworks.host.cgroups.run_group import group_of, usage_of
-from headworks.model.conditions import Condition
-from headworks.model.faults import Fault, faults_among
-from headworks.model.merged_response import NodeResponse
-from headworks.model.record_counts import RecordCounts
+from headworks.model.cluster.merged_response import NodeResponse
+from headworks.model.health.conditions import Condition
+from headworks.model.health.faults import Fault, faults_among
 from headworks.model.specs import UnitSpec
+from headworks.model.stage.record_counts import RecordCounts
 from headworks.names import instance_of
+from headworks.system.api.alarms.alerts import AlertShape, alert_for
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.history.events import EventShape, event_shape
-from headworks.system.api.history.logs import run_output
-from headworks.system.api.monitoring.alerts import AlertShape, alert_for
+from headworks.system.api.events.events import EventShape, event_shape
+from headworks.system.api.logs.logs import run_output
 from headworks.system.api.request_body import is_set
 from headworks.system.api.supervision import inputs
 from headworks.system.api.supervision.output_hints import hint

@@ -18,8 +18,8 @@ from headworks.connector_api.registry import connectors_of
 from headworks.errors import Error
 from headworks.foundation.file_timeouts import call_with_timeout
 from headworks.home import Layout
-from headworks.model.conditions import Condition, Kind
-from headworks.model.stages import StageSpec
+from headworks.model.health.conditions import Condition, Kind
+from headworks.model.stage.specs import StageSpec
 from headworks.model.state import State
 from headworks.names import short
 from headworks.system.context import SystemContext

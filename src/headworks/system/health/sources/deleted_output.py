@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from headworks.host.output.files import directory_of, run_numbers
-from headworks.model.conditions import Condition
+from headworks.model.health.conditions import Condition
 from headworks.model.state import Instance, State
 from headworks.names import short
 

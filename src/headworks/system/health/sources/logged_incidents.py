@@ -29,10 +29,10 @@ from headworks.host.output.lines import Line
 from headworks.host.output.reader import LogQuery, ReadBudget, read_logs
 from headworks.model.report_limits import DETAIL_MAX
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import UNSENT_INCIDENT
+from headworks.model.stage.specs import UNSENT_INCIDENT
 from headworks.names import unit_of
 from headworks.system.context import SystemContext
-from headworks.system.unit_data.stage_incidents import INCIDENTS_MAX, LOG_KEY, StageIncident
+from headworks.system.stage.incidents import INCIDENTS_MAX, LOG_KEY, StageIncident
 
 OVERLAP_S = 120.0  # lines reach the journal some time after they were stamped
 GROUP = "incident"

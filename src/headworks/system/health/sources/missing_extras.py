@@ -8,7 +8,7 @@ from pathlib import Path
 from headworks import extras
 from headworks.config.needed_extras import unit_extras
 from headworks.foundation import installer
-from headworks.model.conditions import Condition
+from headworks.model.health.conditions import Condition
 from headworks.model.specs import PlatformSpec
 
 

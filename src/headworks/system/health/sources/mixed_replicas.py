@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from headworks.model.conditions import Condition, Kind
+from headworks.model.health.conditions import Condition, Kind
 from headworks.model.specs import UnitSpec
-from headworks.model.stage_graph import capture_before, reaches_replica
-from headworks.model.stages import MIXED_QUERIES, QUERY_FACT
+from headworks.model.stage.graph import capture_before, reaches_replica
+from headworks.model.stage.specs import MIXED_QUERIES, QUERY_FACT
 from headworks.names import short, split_app
-from headworks.system import stage_memory
+from headworks.system.stage import memory as stage_memory
 
 
 def replica_conditions(home: Path, units: Mapping[str, UnitSpec]) -> Iterator[Condition]:

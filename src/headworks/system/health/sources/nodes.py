@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from headworks.model.conditions import Condition, Kind
-from headworks.model.provisions import REPLICATED
+from headworks.model.health.conditions import Condition, Kind
+from headworks.model.recipes.provisions import REPLICATED
 from headworks.model.state import State
 from headworks.names import short, split_node
-from headworks.system.nodes.membership import Nodes
+from headworks.system.cluster.membership import Nodes
 
 NODE = "node:"  # the prefix of IDs
 CLUSTER_STORE = "store:shared"

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from headworks.core.config_history import applied_before
 from headworks.host import platform_versions
-from headworks.model.conditions import Condition, Kind
-from headworks.model.releases import OF_FILES
+from headworks.model.health.conditions import Condition, Kind
+from headworks.model.releases.releases import OF_FILES
 from headworks.model.state import State
 
 

@@ -11,8 +11,8 @@ from collections.abc import Iterator, Mapping
 from math import inf
 
 from headworks.foundation.durations import span
-from headworks.model.conditions import Condition, Kind
-from headworks.model.stages import TargetState
+from headworks.model.health.conditions import Condition, Kind
+from headworks.model.stage.specs import TargetState
 from headworks.model.state import Now, State
 from headworks.names import short, unit_of
 

@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from headworks.core.health.process_failures import CRASHES, has_crashed
-from headworks.model.conditions import Condition, Kind
-from headworks.model.health import HealthState
+from headworks.model.health.conditions import Condition, Kind
+from headworks.model.health.tree import HealthState
 from headworks.model.keys import names_in
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State, Status

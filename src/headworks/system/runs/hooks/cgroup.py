@@ -10,8 +10,8 @@ from headworks.host.cgroups.delegation import ensure_subtree, remove_group, requ
 from headworks.host.cgroups.run_group import create_group, group_name, group_of
 from headworks.host.containers.support import require_machine
 from headworks.host.process_log import log
-from headworks.model.resource_limits import ResourceLimits
 from headworks.model.specs import UnitSpec
+from headworks.model.supervision.resource_limits import ResourceLimits
 from headworks.system.runs.hooks.interface import PendingRun, RunHook
 
 

@@ -29,8 +29,8 @@ from headworks.host.containers.podman import Podman
 from headworks.host.containers.support import require_machine
 from headworks.host.data_directories import DataDirectory
 from headworks.host.process_log import log
-from headworks.model.containers import VOLUMES_SUFFIX, BindMount, Container
 from headworks.model.specs import UnitSpec
+from headworks.model.supervision.containers import VOLUMES_SUFFIX, BindMount, Container
 from headworks.names import number_of
 from headworks.system.runs.hooks.interface import PendingRun, RunHook
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from headworks.host.clock import Clock
-from headworks.model.leases import StartPermit
+from headworks.model.cluster.leases import StartPermit
 from headworks.system.boot.connection import BootConnection
 from headworks.system.runs.hooks import standard
 from headworks.system.runs.hooks.cgroup import CgroupHook

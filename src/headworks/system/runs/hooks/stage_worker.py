@@ -14,7 +14,7 @@ from headworks.connector_api.registry import SOURCES, driver_plugin_of, parse_wi
 from headworks.home import Layout
 from headworks.host.stage_workers import DIRECTORY_VARIABLE, POOL_VARIABLE, RULES_POOL, WATCHDOG_S, WATCHDOG_VARIABLE
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import StageSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.native import IS_LINUX
 from headworks.system.runs.hooks.interface import PendingRun, RunHook
 

@@ -9,12 +9,12 @@ from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.host.service_data import check_programs
 from headworks.host.stage_workers import ADDRESSES_VARIABLE
-from headworks.model.leases import StartPermit
+from headworks.model.cluster.leases import StartPermit
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Run, State, request_chain
 from headworks.native import IS_LINUX
 from headworks.system.boot.connection import BootConnection
-from headworks.system.nodes.ports.nginx_control import NginxControl
+from headworks.system.cluster.ports.nginx_control import NginxControl
 from headworks.system.runs import spawn_request
 from headworks.system.runs.causes import cause_lines
 from headworks.system.runs.hooks.interface import PendingRun, RunHook
@@ -22,7 +22,7 @@ from headworks.system.runs.listeners import Listeners
 from headworks.system.runs.log_subscriptions import LogSubscriptions
 from headworks.system.runs.port_conflicts import PortGuard
 from headworks.system.runs.run_input import remove_run_input, write_run_input
-from headworks.system.triggers.streams_engine import StreamsEngine
+from headworks.system.scheduling.streams_engine import StreamsEngine
 
 
 class PortHook(RunHook):

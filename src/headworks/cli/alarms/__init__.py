@@ -1,0 +1,1 @@
+"""Renders alerts and episodes for `hw alert`."""

@@ -1,0 +1,9 @@
+"""The uses of a topic's history. `headworks/history/` stores and reads it.
+
+queries/   `hw query`
+charts/    the process that computes the console's charts
+loads/     `hw topic load` and corrections: the readers of exported files, and the procedure
+reports/   runs reports, and renders them as tables, documents and mail
+
+Like `operations/`, this runs outside the system process, and knows nothing about the command line.
+"""

@@ -1,0 +1,153 @@
+"""Answers requests until stdin closes. Arguments: the home and the platform's zone.
+
+Each request is a line with its kind, `chart` or `report`, and its JSON.
+
+A request runs for one time slice. If it is unfinished, the response has `pending`, and repeating the request continues
+it. A long scan therefore neither times out nor blocks other viewers, and stops when nobody waits for it.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from headworks.client import Client
+from headworks.client.store_file import stored_units
+from headworks.config.known_secrets import KnownSecrets
+from headworks.errors import Error, NotFound, Refused, Unavailable
+from headworks.historian.charts.cache import ExtractCache
+from headworks.historian.charts.downsampling import Downsampler
+from headworks.historian.charts.extraction import Extract
+from headworks.historian.charts.report_jobs import ReportJobs
+from headworks.historian.charts.request import ChartRequest
+from headworks.historian.charts.topic_scan import TopicScanner
+from headworks.history.archives import ParquetArchive, archive_of_topic, archive_stages
+from headworks.history.topic_chunks import offset_ranges
+from headworks.model.signals.device_values import parse_zone
+from headworks.operations.applied_spec import applied_spec
+from headworks.operations.topics.connection import connected
+
+SLICE_S, ABANDONED_S = 1.0, 20.0
+SCANS_MAX = 8
+ATTEMPTS_MAX = 5  # of a scan whose files are merged meanwhile
+Response = dict[str, Any]
+
+
+class Charts:
+    """The unfinished scans, each with the time of its last slice."""
+
+    def __init__(self, home: Path, zone: str) -> None:
+        self._client, self._zone = Client(home).at_once(), parse_zone(zone)
+        self._secrets = KnownSecrets(home, lambda: stored_units(home))
+        self._cache = ExtractCache()
+        self._scans: dict[ChartRequest, tuple[Iterator[Response], float]] = {}
+
+    def respond(self, line: bytes) -> Response:
+        """Start or continue a scan."""
+        try:
+            request = msgspec.json.decode(line, type=ChartRequest)
+        except (ValueError, RecursionError) as error:
+            raise Refused(f"cannot draw the chart: {error}") from error
+        started_at = time.monotonic()
+        self._scans = {key: scan for key, scan in self._scans.items() if started_at - scan[1] < ABANDONED_S}
+        steps = self._scans.pop(request)[0] if request in self._scans else self._scan(request)
+        while "pending" in (response := next(steps)):
+            if time.monotonic() - started_at > SLICE_S:
+                if len(self._scans) >= SCANS_MAX:
+                    raise Unavailable(f"cannot draw the chart: {SCANS_MAX} others are loading", hint="try again later")
+                self._scans[request] = steps, time.monotonic()
+                break
+        return response
+
+    def _scan(self, request: ChartRequest) -> Iterator[Response]:
+        """Without a source, list the archives."""
+        period = request.period(time.time())
+        if not period or not request.visible:
+            raise Refused("cannot draw the chart: the time range is empty", hint="choose a start before the end")
+        if not (request.topic or request.archive):
+            yield {"archives": sorted(archive_stages(applied_spec(self._client)))}
+            return
+        try:
+            yield from self._draw(request, period, self._archive(request))
+        except (Error, OSError) as error:
+            if not (request.topic and request.history):
+                raise
+            for response in self._draw(request, period, None):  # a broken archive must not hide the current values
+                yield response | {"warning": f"the chart shows only the topic, without its archive: {error}"}
+
+    def _archive(self, request: ChartRequest) -> ParquetArchive | None:
+        home, is_filtered = self._client.home, request.selection.where or request.partition is not None
+        if request.topic:
+            is_spanning = request.history and not is_filtered
+            return archive_of_topic(home, applied_spec(self._client), request.topic) if is_spanning else None
+        stages = archive_stages(platform := applied_spec(self._client))
+        if request.archive not in stages:
+            raise NotFound(f"cannot find a stage {request.archive[:200]} with a Parquet target on this node")
+        if is_filtered:
+            raise Refused("cannot filter an archive by expression or partition", hint="use `hw query`")
+        return ParquetArchive(home, platform, stages[request.archive])
+
+    def _draw(self, request: ChartRequest, period: range, archive: ParquetArchive | None) -> Iterator[Response]:
+        """A scan may be abandoned, so it holds no lock on the archive, and starts again if a file vanishes."""
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            downsampler, warnings = Downsampler(request.visible), [archive.warning] if archive else []
+            try:
+                for extract in self._extracts(request, period, archive, warnings):
+                    downsampler.add(extract)
+                    yield {"pending": downsampler.count}
+                break
+            except FileNotFoundError:
+                if attempt == ATTEMPTS_MAX:
+                    raise
+        yield downsampler.result() | {"warning": "; ".join(filter(None, warnings))}
+
+    def _extracts(
+        self, request: ChartRequest, period: range, archive: ParquetArchive | None, warnings: list[str]
+    ) -> Iterator[Extract]:
+        settings = request.selection, self._zone, self._secrets.redactor(), self._cache
+        if archive is None:
+            with connected(self._client) as (cluster, _):
+                ranges = offset_ranges(cluster, request.topic, period.start, only=request.partition)
+                yield from TopicScanner(*settings).scan(cluster, ranges, period)
+            return
+        from headworks.historian.charts.archive_scan import ArchiveScanner  # `ParquetArchive` has checked the extra
+
+        if not request.topic:
+            with archive.snapshot(period) as snapshot:
+                archived = ArchiveScanner(*settings).scan(snapshot, period)
+            yield from archived
+            return
+        with connected(self._client) as (cluster, _):
+            with archive.history(period, cluster, request.topic) as snapshot:
+                archived = ArchiveScanner(*settings).scan(snapshot, period)
+            yield from (Extract({}) for _ in snapshot.fill_index())
+            # The topic goes first, before retention deletes its records.
+            yield from TopicScanner(*settings).scan_unarchived(cluster, request.topic, snapshot)
+            warnings.append(snapshot.warning)
+        yield from archived
+
+
+def main() -> None:
+    """Each response is a line with the HTTP status and the body."""
+    gc.set_threshold(500_000)  # records have no cycles, and scanning them is expensive
+    home = Path(sys.argv[1])
+    charts, reports = Charts(home, sys.argv[2]), ReportJobs(home)
+    for line in sys.stdin.buffer:
+        kind, _, request = line.partition(b" ")
+        try:
+            status, response = 200, (reports if kind == b"report" else charts).respond(request)
+        except (Error, OSError) as cause:
+            error = cause if isinstance(cause, Error) else Unavailable(f"cannot load the {kind.decode()}: {cause}")
+            status, response = error.http_status, error.to_dict()
+        sys.stdout.buffer.write(b"%d %b\n" % (status, msgspec.json.encode(response)))
+        sys.stdout.buffer.flush()
+
+
+if __name__ == "__main__":
+    main()

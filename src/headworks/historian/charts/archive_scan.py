@@ -1,0 +1,132 @@
+"""Reads the points of a Parquet archive: only the selected columns, of the row groups with the period and keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import tzinfo
+from fnmatch import fnmatchcase
+from functools import lru_cache, partial
+from typing import Any
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from headworks.foundation.redact import Redactor
+from headworks.historian.charts.arrow_extraction import extract_numbers
+from headworks.historian.charts.cache import ExtractCache
+from headworks.historian.charts.extraction import MISSING, QUALITY, Extract, column_at, extract
+from headworks.historian.charts.request import RECORD_TIME, Selection
+from headworks.historian.charts.topic_scan import GROUP_RECORDS, SAMPLES, decode_document
+from headworks.history.files.external_sort import regrouped
+from headworks.history.files.row_groups import opened, row_groups, within
+from headworks.history.files.storage import StoredFile
+from headworks.history.snapshot import ArchiveSnapshot
+
+EXTRACT_BYTES = 4 << 20  # of the rows that are converted at once
+MATCHED_KEYS_MAX = 100_000  # whose result is remembered
+_encode = msgspec.json.Encoder(decimal_format="number").encode
+
+
+class ArchiveScanner:
+    """Serves one request. Raises FileNotFoundError if a file has been merged or deleted meanwhile."""
+
+    def __init__(self, selection: Selection, zone: tzinfo, redactor: Redactor, cache: ExtractCache) -> None:
+        self._selection, self._zone, self._redactor, self._cache = selection, zone, redactor, cache
+        self._matches = lru_cache(MATCHED_KEYS_MAX)(lambda key: fnmatchcase(redactor.known(key), selection.key))
+        self._prefixes = selection.key_prefixes
+        self._keys = pa.array(selection.exact_keys, pa.string())
+        is_exact = selection.exact_keys == (selection.key,) and self._matches(selection.key)
+        self._skips_pattern = is_exact or not selection.key
+
+    def scan(self, archive: ArchiveSnapshot, period: range) -> Iterator[Extract]:
+        """The newest file supplies the samples. Without fields, no other is read."""
+        candidates = archive.candidates()
+        for newest in candidates[-1:]:
+            with opened(archive.storage, newest) as reader:
+                yield Extract({}, samples=_samples(reader, self._redactor))
+        if not self._selection.fields:
+            return
+        yield from (Extract({}) for _ in archive.fill_index())
+        for file in candidates:
+            if archive.is_needed(file, self._prefixes):
+                yield from self._extracts(archive, file, period)
+
+    def _extracts(self, archive: ArchiveSnapshot, file: StoredFile, period: range) -> Iterator[Extract]:
+        """Only original files are cached: they are small, and a key's rows are spread over all of them."""
+        key, extracts = (file, self._selection), list[Extract]()
+        if (cached := self._cache.get(key, period)) is not None:
+            yield from cached
+            return
+        for rows in regrouped(self._rows(archive, file, period), EXTRACT_BYTES):
+            for part in self._extract(rows):
+                if not file.name.day:
+                    extracts.append(part)
+                yield part
+        if not file.name.day:
+            summary = archive.index.summary(file)
+            self._cache.put(key, period, (summary.oldest_ms, summary.newest_ms), extracts)
+        yield Extract({})
+
+    def _rows(self, archive: ArchiveSnapshot, file: StoredFile, period: range) -> Iterator[pa.Table]:
+        selection, names = self._selection, archive.index.schema(file).names
+        paths = (*selection.fields, selection.time, selection.by, QUALITY)
+        columns = list({"key", "time", *filter(None, (_column_for_path(names, path) for path in paths))})
+        for _, rows in row_groups(archive.storage, file, columns, period, self._prefixes):
+            yield within(self._with_keys(rows), period)
+
+    def _with_keys(self, rows: pa.Table) -> pa.Table:
+        if len(self._keys) == 1:
+            rows = rows.filter(pc.equal(rows["key"], self._keys[0]))
+        elif len(self._keys):
+            rows = rows.filter(pc.is_in(rows["key"], self._keys))
+        elif self._prefixes[0]:
+            rows = rows.filter(pc.starts_with(rows["key"], self._prefixes[0]))
+        if self._skips_pattern:
+            return rows
+        keys = list(filter(self._matches, rows["key"].unique().drop_null().to_pylist()))
+        return rows.filter(pc.is_in(rows["key"], pa.array(keys, pa.string())))
+
+    def _extract(self, rows: pa.Table) -> Iterator[Extract]:
+        rows = rows.combine_chunks()
+        if (part := extract_numbers(rows, self._selection, self._redactor)) is not None:
+            yield part
+            return
+        for batch in rows.to_batches(GROUP_RECORDS):
+            yield extract(partial(_column, batch, self._redactor), self._selection, self._zone)
+
+
+def _column_for_path(columns: Sequence[str], path: str) -> str | None:
+    """The column that has the value at a path. Nested values are stored as JSON."""
+    return max((name for name in columns if f"{path}.".startswith(f"value.{name}.")), key=len, default=None)
+
+
+def _column(batch: pa.RecordBatch, redactor: Redactor, path: str) -> Sequence[Any]:
+    """Parquet does not distinguish null from a missing field."""
+    if path == RECORD_TIME:
+        return list(batch["time"].cast(pa.int64()).to_pylist())
+    if (name := path if path == "key" else _column_for_path(batch.schema.names, path)) is None:
+        return [MISSING] * batch.num_rows
+    values, rest = batch[name].to_pylist(), path[len(f"value.{name}.") :]
+    if batch[name].type == pa.string():
+        texts = {text: redactor.known(text) for text in set(values) - {None}}
+        values = list(
+            map(({text: _decode_nested(safe) for text, safe in texts.items()} if rest else texts).get, values)
+        )
+    return column_at([MISSING if value is None else value for value in values], rest)
+
+
+def _decode_nested(value: Any) -> Any:
+    is_document = type(value) is str and value.startswith(("{", "["))
+    return document if is_document and (document := decode_document(value.encode())) is not MISSING else value
+
+
+def _samples(file: pq.ParquetFile, redactor: Redactor) -> tuple[str, ...]:
+    """The first rows, and one that reveals every numeric column."""
+    fields = [field for field in file.schema_arrow if field.name not in ("key", "time", "headers")]
+    tests = (pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal, pa.types.is_boolean)
+    rows: list[Any] = [{field.name: 0.5 for field in fields if any(test(field.type) for test in tests)}]
+    if batch := next(file.iter_batches(SAMPLES, use_threads=False), None):
+        rows += [{field.name: _decode_nested(row[field.name]) for field in fields} for row in batch.to_pylist()]
+    return tuple(redactor.known(_encode(row).decode()) for row in rows)

@@ -1,0 +1,101 @@
+"""Reads the points of a topic. Chunks are cached by their content, so an update or a zoom decodes few records."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import tzinfo
+from itertools import compress
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from headworks.foundation.redact import Redactor
+from headworks.historian.charts.cache import ExtractCache
+from headworks.historian.charts.extraction import MISSING, Extract, column_at, extract
+from headworks.historian.charts.request import RECORD_TIME, Selection
+from headworks.history.topic_chunks import Chunk, IsMissing, OffsetRanges, chunks_in
+from headworks.records.record_fields import record_filter, redacted_record
+from headworks.records.typed_records import decode_fields
+from headworks.streams.client.interface import KafkaClient
+from headworks.streams.log.record_batch import Fields, Record
+
+if TYPE_CHECKING:  # it needs an extra
+    from headworks.history.snapshot import ArchiveSnapshot
+
+GROUP_RECORDS = 4000  # decoded at once
+SEARCHED_KEYS_MAX = 16  # each takes a pass over the bytes
+_key, _value, _timestamp = itemgetter(0), itemgetter(1), itemgetter(3)
+SAMPLES, SAMPLE_BYTES_MAX = 10, 16_384  # of each group
+_decode = msgspec.json.Decoder().decode
+
+
+class TopicScanner:
+    """Serves one request."""
+
+    def __init__(self, selection: Selection, zone: tzinfo, redactor: Redactor, cache: ExtractCache) -> None:
+        self._selection, self._zone, self._redactor, self._cache = selection, zone, redactor, cache
+
+    def scan(
+        self, cluster: KafkaClient, ranges: OffsetRanges, period: range, is_missing: IsMissing | None = None
+    ) -> Iterator[Extract]:
+        """Yields at least once for each chunk."""
+        for partition, offsets in ranges.items():
+            for chunk in chunks_in(cluster, {partition: offsets}, is_missing):
+                yield from self._extracts(chunk, partition[1], period) or [Extract({})]
+
+    def scan_unarchived(self, cluster: KafkaClient, topic: str, archive: ArchiveSnapshot) -> Iterator[Extract]:
+        """`scan` for the records that an archive lacks."""
+        for part in archive.topic_parts(cluster, topic):
+            yield from self.scan(cluster, *part)
+
+    def _extracts(self, chunk: Chunk, partition: int, period: range) -> list[Extract]:
+        selection, redactor = self._selection, self._redactor
+        key = chunk.digest, partition, selection
+        if (cached := self._cache.get(key, period)) is not None:
+            return cached
+        extracts, bounds, test = [], list[int](), record_filter(selection.key, selection.where)
+        keys = [key.encode() for key in selection.exact_keys]
+        for group in chunk.groups(GROUP_RECORDS, keys if len(keys) <= SEARCHED_KEYS_MAX else ()):
+            records, times = group, list(map(_timestamp, group))
+            bounds += min(times), max(times)
+            if bounds[-2] not in period or bounds[-1] not in period:
+                records = [record for record in records if _timestamp(record) in period]
+            if keys:
+                records = list(compress(records, map(set(keys).__contains__, map(_key, records))))
+            if selection.where or _has_secret(records, redactor):  # a filter must not reveal a secret either
+                records = [redacted_record(Record(*record), redactor) for record in records]
+            if records := [record for record in records if test(partition, Record(*record))] if test else records:
+                extracts.append(self._extract(records, selection))
+        if chunk.is_cacheable:
+            self._cache.put(key, period, (min(bounds, default=0), max(bounds, default=0)), extracts)
+        return extracts
+
+    def _extract(self, records: Sequence[Fields], selection: Selection) -> Extract:
+        values = list(map(_value, records))
+        try:
+            documents = list(map(_decode, values))
+        except (ValueError, TypeError, RecursionError):
+            documents = list(map(decode_document, values))
+
+        def column(path: str) -> Sequence[Any]:
+            if path in ("key", RECORD_TIME):
+                return list(map(_key if path == "key" else _timestamp, records))
+            return column_at(documents, path.partition(".")[2])
+
+        samples = [value for value in values[-SAMPLES:] if value and len(value) <= SAMPLE_BYTES_MAX]
+        texts = tuple(sample.decode(errors="replace") for sample in samples)
+        return extract(column, selection, self._zone)._replace(samples=texts)
+
+
+def decode_document(value: bytes | None) -> Any:
+    """Any JSON value, or MISSING."""
+    with suppress(ValueError, RecursionError):
+        return _decode(value or b"")
+    return decode_fields(value) or MISSING
+
+
+def _has_secret(records: Sequence[Fields], redactor: Redactor) -> bool:
+    data = b"\0".join(filter(None, [*set(map(_key, records)), *map(_value, records)]))
+    return redactor.known_bytes(data) != data

@@ -1,0 +1,199 @@
+"""Resolves the table names of a query, and provides each table as local Parquet files."""
+
+from __future__ import annotations
+
+import tempfile
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from headworks.client import Client
+from headworks.connector_api.registry import ARCHIVE_KINDS
+from headworks.errors import Corrupt, NotFound
+from headworks.foundation.sizes import pluralize
+from headworks.historian.queries.cache import QueryCache
+from headworks.historian.queries.conversion import TopicConversion
+from headworks.historian.queries.scan import Scan
+from headworks.history.archives import ParquetArchive, archive_stages, required_archive
+from headworks.history.snapshot import ArchiveSnapshot
+from headworks.history.topic_chunks import offset_ranges
+from headworks.model.history.reports import TOTAL
+from headworks.native.files import link_file
+from headworks.operations.applied_spec import applied_spec, report_named
+from headworks.operations.listener import Reporter, ThrottledProgress
+from headworks.operations.topics.as_read import TopicReader
+from headworks.operations.topics.connection import connected
+from headworks.operations.topics.records import newest_records
+from headworks.streams.client.interface import KafkaClient
+
+HISTORY = "history"  # the schema in which a topic includes its archive
+REPORTS = "reports"
+Files = list[list[Path]]  # by writer; the columns of one writer only widen
+
+
+class TableCatalog:
+    """The tables of a platform. Their files contain at least the records of `scan`."""
+
+    def __init__(self, client: Callable[[], Client], report: Reporter, scratch: Path, scan: Scan) -> None:
+        self._client, self._report, self.scratch, self.scan = client, report, scratch, scan
+        self.warnings: list[str] = []
+        self.mixed: set[str] = set()
+        self.used: set[str] | None = None  # the names in the query, in lower case; None if it may use any column
+        self.keys: tuple[str, ...] = ()  # the only ones that the query needs, if they are known
+        self.has_skipped_keys = False  # in a topic, so columns may be missing
+        self.edition = 1  # the `version` of platform.yaml
+        self.unfiltered = set[tuple[str, str]]()  # the tables whose `time` is not that of a record or period
+        self._requested = scan.period  # before narrowing
+        self._locks = ExitStack()
+
+    def close(self) -> None:
+        """Allow the files of archives to be merged and deleted again."""
+        self._locks.close()
+
+    def warn(self, text: str) -> None:
+        """Print a warning, and keep it for the JSON result."""
+        if text not in self.warnings:
+            self.warnings.append(text)
+            self._report(text, "yellow")
+
+    def warn_mixed(self, table: str, column: str) -> None:
+        """Strings compare differently from numbers, so `max` and `order by` could mislead."""
+        self.mixed.add(column.lower())
+        remedy = "convert it with try_cast, or in an archive with `hw topic correct --retype`"
+        self.warn_of(table, column, f"has mixed types and is read as a string; {remedy}")
+
+    def warn_of(self, table: str, column: str, predicate: str) -> None:
+        """Warn about a column if the query uses it."""
+        if self.used is None or column.lower() in self.used:
+            self.warn(f"column `{column}` of {table} {predicate}")
+
+    def source_of(self, schema: str, name: str) -> str:
+        """The topic or stage that a table reads."""
+        if schema != REPORTS:
+            return name
+        return report_named(applied_spec(self._client()), name).topic
+
+    def files(self, schema: str, name: str) -> Files:
+        """An unqualified name is a topic if that exists, and otherwise a stage."""
+        directory, topics = Path(tempfile.mkdtemp(dir=self.scratch)), []
+        if schema not in ("", "shared", HISTORY, REPORTS, *ARCHIVE_KINDS):
+            raise NotFound(f"cannot find the table {schema}.{name}", hint=f'quote a name with dots: "{schema}.{name}"')
+        if schema == HISTORY:
+            return self._history(name, directory)
+        if schema == REPORTS:
+            return self._cells(name, directory)
+        if schema not in ARCHIVE_KINDS:
+            with connected(self._client(), shared=schema == "shared") as (cluster, topics_info):
+                topics = [topic for topic in cluster.topics() if not topic.startswith("__")]
+                if name in topics or name in topics_info["topics"] or schema:
+                    return [self._topic(cluster, name, TopicReader(self._client(), name, topics_info), directory)]
+        platform = applied_spec(self._client())
+        stages = archive_stages(platform, schema)
+        if name not in stages:
+            hint = f"available tables: {', '.join(sorted({*topics, *stages})) or 'none'}"
+            hint += "" if stages else "; query an archive on the node of its stage"
+            raise NotFound(f"cannot find the table {name}", hint=hint)
+        archive = ParquetArchive(self._client().home, platform, stages[name], schema)
+        snapshot = self._locks.enter_context(archive.snapshot(self.scan.period))
+        return list(self._archive(archive, snapshot, directory).values())
+
+    def _history(self, name: str, directory: Path) -> Files:
+        client = self._client()
+        archive = required_archive(client.home, applied_spec(client), name)
+        with connected(client) as (cluster, topics_info):
+            snapshot = self._locks.enter_context(archive.history(self.scan.period, cluster, name))
+            reader = TopicReader(client, name, topics_info)
+            recent = self._topic(cluster, name, reader, directory, archive=snapshot, edition=archive.edition)
+        writers = self._archive(archive, snapshot, directory)
+        writers[snapshot.writer if snapshot.head.positions else HISTORY] += recent
+        return list(writers.values())
+
+    def _cells(self, name: str, directory: Path) -> Files:
+        """A report's `sql` and its total can depend on every period, so the statement must not narrow their range."""
+        from headworks.historian.reports.running import finished, run_report
+
+        platform = applied_spec(self._client())
+        report, period = report_named(platform, name), self.scan.period
+        if report.sql or report.per == TOTAL:
+            self.unfiltered.add((REPORTS, name))
+            period = self._requested
+        result = finished(run_report(self._client(), platform, report, period), ThrottledProgress(self._report)).result
+        for warning in result.warnings:
+            self.warn(f"{REPORTS}.{name}: {warning}")
+        pq.write_table(result.cells.to_arrow(), path := directory / "cells.parquet")
+        return [[path]]
+
+    def _topic(
+        self,
+        cluster: KafkaClient,
+        name: str,
+        reader: TopicReader,
+        directory: Path,
+        *,
+        archive: ArchiveSnapshot | None = None,
+        edition: int | None = None,
+    ) -> list[Path]:
+        """With `archive`, only the records that it lacks, converted as in the `edition` of its stage."""
+        period, rows = self.scan
+        parts = (
+            archive.topic_parts(cluster, name)
+            if archive
+            else [(offset_ranges(cluster, name, period.start), period, None)]
+        )
+        keys = self.keys if archive else ()  # the columns of a topic depend on all of its keys
+        self.has_skipped_keys |= bool(keys)
+        with closing(QueryCache(self._client().home)) as cache:
+            topic = TopicConversion(name, reader, directory, cache)
+            topic.continue_from(archive.head.schema if archive else pa.schema([]), edition or self.edition)
+            for _ in topic.add_parts(cluster, parts, keys):
+                if rows is not None and topic.rows >= rows:
+                    break
+        if not topic.paths:  # a record outside the period provides the columns
+            newest = newest_records(cluster, name, 1)
+            topic.add_records([record for _, record in newest if record.timestamp_ms not in period])
+        for column in topic.mixed:
+            self.warn_mixed(name, column)
+        for column, value in topic.placeholders.items():
+            self.warn_of(name, column, f"has placeholders such as {value!r}, which are read as null")
+        if topic.unparsed and {*topic.columns} - {"headers", "value"}:
+            self.warn(f"{name} has {pluralize(topic.unparsed, 'record')} without a JSON object; see the column `value`")
+        return topic.paths
+
+    def _archive(self, archive: ParquetArchive, snapshot: ArchiveSnapshot, directory: Path) -> dict[str, list[Path]]:
+        """Skipping files must not change the columns, so an empty file stands for each of their schemas."""
+        for _ in snapshot.fill_index():
+            pass
+        for warning in filter(None, (archive.warning, snapshot.warning)):
+            self.warn(warning)
+        writers, schemas = defaultdict[str, list[Path]](list), set[tuple[str, int]]()
+        for file in filter(snapshot.has_origin, snapshot.candidates()):
+            schema = file.name.writer, snapshot.index.summary(file).schema
+            is_needed = snapshot.is_needed(file, self.keys or [""])
+            if schema in schemas and not is_needed:
+                continue
+            schemas.add(schema)
+            writers[file.name.writer].append(path := directory / file.name.text)
+            path.parent.mkdir(exist_ok=True)
+            if not is_needed:
+                pq.ParquetWriter(path, snapshot.index.schema(file)).close()
+            elif isinstance(content := snapshot.storage.content(file), bytes):
+                path.write_bytes(content)
+            else:  # the link keeps DuckDB from expanding wildcards in the path
+                link_file(path, content)
+        return writers
+
+
+def stored_columns(paths: Sequence[Path]) -> dict[str, list[pa.Field]]:
+    """The definitions of each column in these files, by lower-case name."""
+    columns = defaultdict[str, list[pa.Field]](list)
+    for path in paths:
+        try:
+            for field in pq.read_schema(path):
+                columns[field.name.lower()].append(field)
+        except pa.ArrowInvalid as error:
+            raise Corrupt(f"cannot read {path.name}: {error}", hint="restore the file, or move it away") from error
+    return columns

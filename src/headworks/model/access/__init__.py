@@ -1,0 +1,1 @@
+"""Access grants, and the versions of secrets."""

@@ -1,0 +1,1 @@
+"""Provisioned services, and the bindings of their clients."""

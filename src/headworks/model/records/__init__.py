@@ -1,0 +1,1 @@
+"""The schemas, field types and wire format of records. `headworks/records/` applies them."""

@@ -1,0 +1,1 @@
+"""The releases of deployed apps, and the settings of their installations."""

@@ -1,0 +1,113 @@
+"""The releases of a deployed app, and upgrades between them.
+
+A release consists of a directory of files and the specs resolved for it. Changing either creates a release with a new
+number; its name labels the directory. An app is either deployed or declared in platform.yaml, never both.
+
+`State.spec` always holds the desired units. During an upgrade they come from two releases:
+`core/releases/upgrade_waves.py` combines them, and `core/releases/upgrades.py` decides the next step.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from headworks.model.releases.installations import Installation
+from headworks.model.specs import PlatformSpec, UnitSpec, Upgrade
+
+__all__ = ["OF_FILES", "OF_PLATFORM", "Deployment", "Release", "Rollout", "Upgrade"]
+
+OF_FILES = "main"  # the app of platform.yaml: its releases are the configurations that were applied
+OF_PLATFORM = "headworks"  # the platform itself: its releases are the versions that `hw self-update` has installed
+FROM_CHECKOUT = " (commit "  # in the `source` of a release that was uploaded from a Git checkout
+ASKED_BACK, CANCELLED = "asked by ", "cancelled by "  # prefixes of the reason for a rollback that an operator ordered
+Outcome = Literal["", "released", "rolled back"]
+
+
+class Release(msgspec.Struct, frozen=True):
+    """A version of an app. Its content is immutable."""
+
+    app: str
+    name: str  # such as 1.4; labels the directory
+    digest: str  # of the source files; a directory without a digest in the store is ignored
+    spec: PlatformSpec  # only the units and topics of this app, `${version_dir}` unexpanded
+    number: int = 0  # assigned by the system process
+    source: str = ""  # "folder", "archive shop-1.4.tar.gz", "commit 3fa9c1"
+    by: str = ""
+    at: float = 0.0  # wall clock
+    outcome: Outcome = ""  # of its last upgrade
+    reason: str = ""  # why it was rolled back
+    ended_at: float | None = None  # when that upgrade ended, wall clock
+    kept: bool = False  # protected from pruning by a user
+    request: str = ""  # of its last upgrade
+    elsewhere: dict[str, UnitSpec] = {}  # complete specs of units on other nodes; those in `spec` have `here`
+    keep: int = 0  # the number of good releases to retain, from its app.yaml
+    installation: Installation | msgspec.UnsetType = msgspec.UNSET  # unless it is plain
+    warning: str | msgspec.UnsetType = msgspec.UNSET  # of its last upgrade, about sources and secrets
+
+    @property
+    def id(self) -> str:
+        """Its key in `State.releases`, such as `shop/7`."""
+        return release_id(self.app, self.number)
+
+
+class SourceCheck(msgspec.Struct, frozen=True):
+    """Whether the sources that delivered readings before an upgrade still do. If it has passed, `text` is a warning."""
+
+    state: Literal["passed", "pending", "failed"] = "pending"
+    text: str = ""
+
+
+class Rollout(msgspec.Struct, frozen=True):
+    """An upgrade or rollback in progress.
+
+    Units up to the index `wave` of `upgrade_waves.waves` have the new release; -1 means none.
+    """
+
+    old: int  # the number of the release being replaced; 0 if there is none
+    new: int
+    request: str = ""  # closed with the upgrade
+    wave: int = -1
+    units: frozenset[str] = frozenset()  # those that this wave changes
+    is_back: bool = False  # it is rolling back
+    is_asked_back: bool = False  # … at an operator's request rather than after a failure
+    reason: str = ""  # … for this reason
+    tasks_done: frozenset[str] = frozenset()  # instances of this wave's tasks that have succeeded
+    spent_s: float = 0.0  # time counted against this wave's deadline up to `counted_at`, excluding downtime
+    counted_at: float = 0.0  # steady
+    paused: str = ""  # by whom, or why
+    drained_s: float = 0.0  # `spent_s` when the last replaced run of this wave ended; the deadline counts from then
+    sources: SourceCheck | msgspec.UnsetType = msgspec.UNSET  # unless no source delivered readings before
+
+
+class Deployment(msgspec.Struct, frozen=True):
+    """The state of a deployed app.
+
+    `current` is the release of all its units, or the old release during an upgrade. `queued` holds the number and the
+    request of the release to deploy next.
+    """
+
+    app: str
+    current: int = 0
+    rollout: Rollout | None = None
+    queued: tuple[int, str] | None = None
+    blocked: dict[str, str] = {}  # release name: why its units must not start, such as a rebuild
+    earlier: tuple[int, ...] | None = (
+        None  # active before `current` (`core/releases/release_history.py`); None: not recorded
+    )
+
+
+def is_release_task(unit: UnitSpec) -> bool:
+    """Whether a unit runs once for each release, like a migration."""
+    return unit.kind == "task" and unit.upgrade is not None
+
+
+def release_id(app: str, number: int) -> str:
+    """The key of a release in `State.releases`."""
+    return f"{app}/{number}"
+
+
+def source_label(source: str) -> str:
+    """Return `Release.source` for display. The stored and JSON value for a directory is `folder`."""
+    return "directory" if source == "folder" else source

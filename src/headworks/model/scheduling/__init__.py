@@ -1,0 +1,1 @@
+"""Triggers, their input, and pools. `core/scheduling/` decides when tasks run."""

@@ -1,0 +1,1 @@
+"""Devices, their readings, and how values and counters are interpreted. Read next: `headworks/signals/`."""

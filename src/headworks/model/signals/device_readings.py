@@ -1,0 +1,136 @@
+"""The messages with which a live source reports its status and the latest record of each key.
+
+Records stay encoded until someone asks for them, because most are replaced unseen. A stage numbers its updates, and
+each response has the highest number that the system process holds. So after a crash of that process, the stage resends
+exactly what the snapshot lacks. Read next: `stage/signals/feed.py` and `signals/table.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+import msgspec
+
+PATH = "/v1/self/stage/devices"
+RECORDS_MAX, BYTES_MAX = 50_000, 16 << 20  # of one stage
+RECORD_BYTES_MAX, KEY_BYTES_MAX = 64 << 10, 1000
+HEARTBEAT_S = 10.0  # the longest time between updates
+
+
+class Cadence(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The evidence for a usual interval (`signals/intervals.py`). `repeats`: a message has equalled the one before."""
+
+    interval_s: float = 0.0
+    score: float = 0.0
+    repeats: bool = False
+    proven_s: float = 0.0  # the last interval that had the highest score; only the system process sets this and
+    overruns: int = 0  # the number of times that the device was overdue since it last kept that interval
+    estimates: int = 0  # the number of times that a gap has replaced `interval_s`
+
+
+class DeviceFault(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A failure that the source itself has detected."""
+
+    reason: str
+    is_unreachable: bool = False  # otherwise the device responds with bad readings
+    gateway: str = ""  # its address, if the gateway has failed instead
+    is_confirmed: bool = True  # False while it is unknown which of the two has failed
+
+
+class SourceStatus(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The facts from which `signals/states.py` derives states. Times are on the monotonic clock."""
+
+    outage: str = ""  # why the source reaches no device
+    faults: dict[str, DeviceFault] = {}  # by device
+    is_list: bool = False  # each fault is a condition of its own
+    is_exhaustive: bool = False  # each run reads every device, and so detects its failure
+    is_starting: bool = False  # some devices have not been tried yet
+    reports_changes: bool = False  # silence is normal
+    every_s: float = 0.0  # the interval of polls or samples
+    delay_s: float = 0.0  # by which a timeout or a commit can delay the record of a working device
+    started_s: float = 0.0
+    connected_s: float = 0.0  # the start, or the end of the last outage
+    device_count: int = 0  # of a polled source
+
+    @property
+    def is_subscription(self) -> bool:
+        """Whether the source detects each failure itself, and the gaps between records mean nothing."""
+        return self.is_exhaustive and self.reports_changes
+
+
+class LatestRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """`shape` is a hash of the field names: a device may send different fields in different messages."""
+
+    key: str
+    shape: int
+    value: bytes
+    time_ms: int
+    number: int
+    stored_s: float = 0.0  # on the monotonic clock
+    cadence: Cadence = Cadence()
+
+
+class DeviceUpdate(msgspec.Struct, frozen=True):
+    """The records of a stream that are numbered above `after`, oldest first. Each start of a stage is a new stream."""
+
+    stream: str
+    after: int
+    topic: str
+    source: str
+    units: dict[str, str]
+    records: list[LatestRecord]
+    status: SourceStatus | None = None  # None from a stage that has kept running through an update
+    sent_s: float = 0.0  # on the monotonic clock
+
+
+class DeviceReceipt(msgspec.Struct, frozen=True):
+    """The `after` of the stream's next update."""
+
+    number: int
+
+
+class LatestRecords:
+    """The latest record of each key and shape. At a limit, the least recently updated ones are evicted."""
+
+    def __init__(self) -> None:
+        self._records: dict[tuple[str, int], LatestRecord] = {}
+        self._size_bytes = 0
+        self.by_key: dict[str, dict[int, LatestRecord]] = {}  # and then by shape, oldest first
+
+    def __iter__(self) -> Iterator[LatestRecord]:
+        return iter(self._records.values())
+
+    def __reversed__(self) -> Iterator[LatestRecord]:
+        return reversed(self._records.values())
+
+    def get(self, key: str, shape: int) -> LatestRecord | None:
+        """The record with this key and shape."""
+        return self._records.get((key, shape))
+
+    def update(self, records: list[LatestRecord]) -> int:
+        """Add records, and return how many were evicted."""
+        for record in records:
+            identity = record.key, record.shape
+            if (old := self._records.pop(identity, None)) is None:
+                shapes = self.by_key.setdefault(record.key, {})
+                self._size_bytes += len(record.key) + len(record.value)
+            else:
+                shapes = self.by_key[record.key]
+                self._size_bytes += len(record.value) - len(old.value)
+                if len(shapes) > 1:
+                    del shapes[record.shape]
+            self._records[identity] = shapes[record.shape] = record
+        count = len(self._records)
+        while len(self._records) > RECORDS_MAX or self._size_bytes > BYTES_MAX:
+            for record in list(islice(self, count // 100 + 1)):
+                self.remove(record)
+        return count - len(self._records)
+
+    def remove(self, record: LatestRecord) -> None:
+        """Remove the record with this key and shape, if there is one."""
+        if (old := self._records.pop((record.key, record.shape), None)) is not None:
+            self._size_bytes -= len(old.key) + len(old.value)
+            del self.by_key[old.key][old.shape]
+            if not self.by_key[old.key]:
+                del self.by_key[old.key]

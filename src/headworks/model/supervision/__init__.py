@@ -1,0 +1,1 @@
+"""The containers, limits, volumes and routes of units, and the selection of units by commands."""

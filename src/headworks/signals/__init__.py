@@ -1,0 +1,13 @@
+"""The signals of devices: their latest readings, their state and their labels.
+
+A device is one key in the topic of a live source, and a signal is one of its fields.
+
+    connectors/*/runtime ─► stage/signals/feed.py ─► table.py ─► search.py      the API, and so every view
+    records and faults      intervals.py             states.py ─► conditions.py  alerts
+
+`states.py` alone decides whether a device is good, bad, stale or disconnected. `labels.py` reads labels from lists and
+records, and `readings.py` turns records into readings. `last_seen.py` keeps the devices of unreachable nodes.
+
+The protocols are in `headworks/connectors/`, and the shared types in `model/signals/devices.py` and
+`model/signals/device_readings.py`.
+"""

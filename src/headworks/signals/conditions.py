@@ -1,0 +1,113 @@
+"""Turns failed devices into conditions, one per cause.
+
+A device of a list and a gateway each have their own. If the whole source has failed, the stage already has a condition,
+which then names the devices. Beyond `LISTED_MAX`, the failures of a stage form a flood, like the alarms of a rule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from headworks.model.alarms.alerts import Alert
+from headworks.model.health.conditions import Condition, Kind
+from headworks.model.signals.devices import DeviceGroup, device_id, gateway_id, other_devices_id, split_device_id
+from headworks.model.state import State
+from headworks.names import short, unit_of
+from headworks.signals.search import natural
+from headworks.signals.states import StageDevices
+from headworks.signals.table import DeviceTable
+
+LISTED_MAX = 20  # per stage
+GROUPED_MAX = 2000
+OUTAGE_PREFIXES = ("", "hung", "stage", "stage-warning")  # of the IDs that can explain a stage's outage
+
+
+def device_conditions(table: DeviceTable, alerts: Mapping[str, Alert]) -> Iterator[Condition]:
+    """The failed devices and gateways of each connected source. Those with open alerts keep their place."""
+
+    def rank(condition: Condition) -> tuple[bool, bool, str]:
+        alert = alerts.get(condition.id)
+        return alert is None or bool(alert.problem.group), condition.devices is None, natural(condition.id)
+
+    for name, stage in table.stages.items():
+        if table.outage(name):
+            continue
+        failures = sorted((*_gateways(name, stage, alerts), *_devices(name, stage, alerts)), key=rank)
+        yield from failures[:LISTED_MAX]
+        if others := failures[LISTED_MAX:]:
+            id = other_devices_id(name)
+            yield _condition(name, id, f"further devices of {name} have failed, currently {len(others):,}")
+            yield from (replace(condition, group=id) for condition in others[:GROUPED_MAX])
+
+
+def with_devices(table: DeviceTable, conditions: Iterable[Condition]) -> Iterator[Condition]:
+    """Add the affected devices to the conditions of stages, so that routes and silences can select them."""
+    for condition in conditions:
+        prefix, _, subject = condition.id.rpartition(":")
+        name = unit_of(subject)
+        stage = table.stages.get(name) if prefix in OUTAGE_PREFIXES else None
+        if stage is not None and (prefix == "hung" or table.outage(name)):
+            yield _naming(condition, stage, stage.device_keys())
+        elif stage is not None and prefix == "stage-warning" and not stage.status.is_list:
+            yield _naming(condition, stage, stage.status.faults)
+        else:
+            yield condition
+
+
+def device_resolution(table: DeviceTable, state: State, id: str, text: str) -> str:
+    """Why the alert of a device or a gateway is resolved; empty while its source cannot tell."""
+    name, key = split_device_id(id)
+    if (unit := state.unit(name)) is None:
+        return f"{name} is no longer in the configuration"
+    instances = filter(None, map(state.instances.get, unit.instance_names()))
+    if not any(instance.up and not instance.held for instance in instances):
+        return f"{name} was stopped"
+    stage = table.stages.get(name)
+    if stage is None or table.outage(name) or stage.status.is_starting:
+        return ""
+    if key and (key in stage.status.faults or key in stage.overdue):
+        return ""
+    return f"resolved: {text or id}"
+
+
+def _gateways(name: str, stage: StageDevices, alerts: Mapping[str, Alert]) -> Iterator[Condition]:
+    faults, by_gateway = stage.status.faults, dict[str, list[str]]()
+    for key, fault in faults.items():
+        if fault.gateway:
+            by_gateway.setdefault(fault.gateway, []).append(key)
+    for address, keys in by_gateway.items():
+        yield _naming(_condition(name, gateway_id(name, address), faults[keys[0]].reason), stage, keys)
+    id, silent = gateway_id(name, stage.header.source), stage.silent_together
+    if any(stage.overdue[key] or id in alerts for key in silent):
+        yield _naming(_condition(name, id, f"{name} receives nothing from any device"), stage, silent)
+
+
+def _devices(name: str, stage: StageDevices, alerts: Mapping[str, Alert]) -> Iterator[Condition]:
+    def failure(key: str, description: str, fix: str = "") -> Condition:
+        condition = _condition(name, device_id(name, key), f"device {key or short(name)} {description}")
+        return replace(condition, labels=stage.labels(key), fix=fix)
+
+    for key, fault in stage.status.faults.items() if stage.status.is_list else ():
+        if (fault.is_confirmed and not fault.gateway) or device_id(name, key) in alerts:
+            yield failure(key, f"{'is disconnected' if fault.is_unreachable else 'has bad readings'}: {fault.reason}")
+    for key, is_confirmed in stage.overdue.items():
+        if (is_confirmed and key not in stage.silent_together) or device_id(name, key) in alerts:
+            reason = stage.health(key, "", stage.header.sent_s).reason
+            yield failure(key, f"is stale: {reason}", "check the device, or retire it if it was removed")
+
+
+def _condition(stage: str, id: str, text: str) -> Condition:
+    return Condition(id, text, command="hw values devices --state failed", affects=(stage,), kind=Kind.DEVICE)
+
+
+def _naming(condition: Condition, stage: StageDevices, keys: Iterable[str]) -> Condition:
+    group = DeviceGroup.of({key: stage.labels(key) for key in sorted(keys, key=natural) if key})
+    if not group.count:
+        return condition
+    text = condition.text
+    if group.count > 1 or group.keys[0] not in text:
+        more = f" and {group.count - len(group.keys):,} more" if group.count > len(group.keys) else ""
+        text += f"; affects {', '.join(group.keys)}{more}"
+    return replace(condition, text=text, labels=group.shared_labels, devices=group)

@@ -1,0 +1,245 @@
+"""Derives the state of each device of one stage. No other module does, so all views and alerts agree. Pure.
+
+The first of these that applies is the state:
+
+    disconnected   the stage is stopped or frozen, its connection is down, or the device does not respond to polls
+    stale          the device is overdue by its interval or by a `silent_for` rule
+    bad            the latest record has bad or missing readings
+    good
+
+Times are on the monotonic clock, which stages share with the system process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from fnmatch import fnmatchcase
+from math import inf
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from headworks.foundation.durations import span
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.label_selectors import fits_labels
+from headworks.model.signals.device_readings import HEARTBEAT_S, DeviceUpdate, LatestRecord, LatestRecords, SourceStatus
+from headworks.model.signals.devices import DeviceState, Labels
+from headworks.signals.intervals import (
+    SCORE_MAX,
+    TRANSIT_S,
+    first_estimate_s,
+    learning_s,
+    overdue_after_s,
+    provisional_interval_s,
+    usual_interval_s,
+    with_earlier_evidence,
+    with_proven_interval,
+)
+from headworks.signals.labels import TopicLabels, field_labels
+from headworks.signals.readings import SHAPES_MAX, is_discrete, quality_of
+
+FROZEN_S = 2.5 * HEARTBEAT_S
+SILENT_TOGETHER_MIN = 3  # devices whose silence is blamed on a common cause, such as a frozen broker
+SILENT_SPREAD = 1.5  # intervals between their last messages, at most
+_UNKNOWN = SourceStatus()  # of a stage that has kept running through an update
+
+
+class DeviceHealth(NamedTuple):
+    """A state and its cause. `interval_s` is 0 if the device has no known interval."""
+
+    state: DeviceState
+    reason: str = ""
+    interval_s: float = 0.0
+
+
+class StageSettings(NamedTuple):
+    """The part of the configuration that concerns the devices of a stage."""
+
+    labels: TopicLabels = TopicLabels()
+    interval_s: float = 0.0  # see `StageSpec.device_interval_s`
+    alerts_by_learned_interval: bool = False
+    silence_rules: Sequence[RuleSpec] = ()
+
+
+class StageDevices:
+    """The latest records of one stage, and its latest report. `header.after` is the highest number received."""
+
+    def __init__(self, header: DeviceUpdate, settings: StageSettings) -> None:
+        self.header = replace(header, records=[])
+        self.settings = settings
+        self.latest = LatestRecords()
+        self.evicted = 0
+        # The stale devices that need an alert, and whether each has had time to send since the connection returned.
+        self.overdue: dict[str, bool] = {}
+        self.silent_together: set[str] = set()  # those of them since whose due time no device has sent anything
+        self._resumed_s = -inf  # the end of such a silence
+        self._learned_s: dict[int, set[float]] | None = None  # the cache of `_learned_by_shape`
+
+    @property
+    def status(self) -> SourceStatus:
+        return self.header.status or _UNKNOWN
+
+    def apply(self, update: DeviceUpdate) -> None:
+        """Store the next update of a stream."""
+        after = update.records[-1].number if update.records else update.after
+        self.header = replace(update, after=after, records=[])
+        if self.silent_together and update.records:
+            self._resumed_s = update.sent_s
+        if self.status.is_subscription and not self.settings.interval_s:  # no state depends on a cadence
+            self.evicted += self.latest.update(update.records)
+        else:
+            self.evicted += self.latest.update([self._with_known_cadence(record) for record in update.records])
+        self._learned_s = None
+        self.find_overdue()
+
+    def device_keys(self) -> Iterable[str]:
+        """Including devices that do not respond, and whose failed polls a query drops."""
+        unreachable = (key for key, fault in self.status.faults.items() if fault.is_unreachable)
+        return dict.fromkeys((*self.latest.by_key, *unreachable))
+
+    def records(self, key: str) -> list[LatestRecord]:
+        """A device's latest record of each shape, oldest first."""
+        return list(self.latest.by_key.get(key, {}).values())[-SHAPES_MAX:]
+
+    def labels(self, key: str, origins: TopicLabels | None = None) -> Labels:
+        """A device's labels in the stage's topic, or in a derived one."""
+        origins = origins or self.settings.labels
+        labels = Labels()
+        for record in self.records(key) if origins.fields else ():
+            labels |= field_labels(record.value, origins.fields)
+        return labels | origins.listed.get(key, {})
+
+    def outage(self, problem: str | None, now_s: float) -> str:
+        """Why all devices are disconnected, if they are. `problem` is the stage's, or None if it does not run."""
+        if problem is None:
+            return "the stage is not running"
+        if self.header.status is not None and now_s - self.header.sent_s > FROZEN_S:
+            return "the stage is not responding"
+        return problem or self.status.outage
+
+    def health(self, key: str, outage: str, now_s: float) -> DeviceHealth:
+        """The state of a device, given the result of `outage`."""
+        records = self.records(key)
+        fault = self.status.faults.get(key)
+        interval_s = self._interval_s(records)
+        if outage:
+            return DeviceHealth("disconnected", outage, interval_s)
+        if fault is not None and fault.is_unreachable:
+            return DeviceHealth("disconnected", fault.reason, interval_s)
+        if reason := self._staleness(records[-1], interval_s, now_s):
+            return DeviceHealth("stale", reason, interval_s)
+        if fault is not None:
+            return DeviceHealth("bad", fault.reason, interval_s)
+        if (quality := quality_of(records[-1])) != "good":
+            return DeviceHealth("bad", f"the latest reading has {quality} quality", interval_s)
+        return DeviceHealth("good", "", interval_s)
+
+    def is_outdated(self, record: LatestRecord, now_s: float) -> bool:
+        """Whether a device has stopped sending one kind of message, although it may still send others."""
+        interval_s = self._interval_s([record]) if usual_interval_s(record.cadence) else 0.0
+        return self._predates_run(record) or now_s - record.stored_s > self._tolerated_s(interval_s)
+
+    def find_overdue(self) -> None:
+        """Update `overdue` as of the last report, so that a frozen stage is not blamed on its devices."""
+        self.overdue = {}
+        self.silent_together = set()
+        now_s, declared_s = self.header.sent_s, self.settings.interval_s
+        trusts_learning = self.settings.alerts_by_learned_interval and not (declared_s or self.status.is_exhaustive)
+        if self.header.status is None or not (declared_s > 0 or trusts_learning):
+            return
+        candidates = set[str]()
+        for record in self.latest:
+            expected_s = declared_s or usual_interval_s(record.cadence) or first_estimate_s(record.cadence)
+            if expected_s and now_s - record.stored_s > expected_s + TRANSIT_S:
+                candidates.add(record.key)
+        connected_s = max(self.status.connected_s, self._resumed_s)
+        heard_s = next((record.stored_s for record in reversed(self.latest)), -inf)
+        for key in candidates.difference(self.status.faults):
+            records = self.records(key)
+            interval_s = self._interval_s(records)
+            tolerated_s = self._tolerated_s(interval_s)
+            if self._predates_run(records[-1]) or self._rule_limit_s(key) < inf:
+                continue  # it was removed from its list, or the rule reports it
+            if now_s - records[-1].stored_s > tolerated_s:
+                self.overdue[key] = now_s - connected_s > tolerated_s
+                if heard_s < records[-1].stored_s + SILENT_SPREAD * interval_s:
+                    self.silent_together.add(key)
+        if len(self.silent_together) < SILENT_TOGETHER_MIN:
+            self.silent_together.clear()
+
+    def _staleness(self, newest: LatestRecord, interval_s: float, now_s: float) -> str:
+        if self._predates_run(newest):
+            return "no reading since the stage was started"
+        age_s = now_s - newest.stored_s
+        if age_s > self._tolerated_s(interval_s):
+            return f"overdue, expected every {span(max(1, round(interval_s)))}"
+        if self.settings.silence_rules and age_s > (limit_s := self._rule_limit_s(newest.key)) + TRANSIT_S:
+            return f"silent for more than {span(limit_s)}"
+        return ""
+
+    def _predates_run(self, record: LatestRecord) -> bool:
+        return self.status.is_exhaustive and record.stored_s < self.status.started_s
+
+    def _tolerated_s(self, interval_s: float) -> float:
+        if not interval_s:
+            return inf
+        return max(overdue_after_s(interval_s), interval_s + self.status.delay_s + TRANSIT_S)
+
+    def _interval_s(self, records: Sequence[LatestRecord]) -> float:
+        if declared_s := self.settings.interval_s:
+            return max(0.0, declared_s)
+        status = self.status
+        if status.reports_changes:
+            return 0.0
+        for record in reversed(records):
+            if (learned_s := usual_interval_s(record.cadence)) and (status.every_s or not _is_switch(record)):
+                return max(learned_s, status.every_s)
+        return status.every_s or self._provisional_s(records)
+
+    def _provisional_s(self, records: Sequence[LatestRecord]) -> float:
+        """The peers of a device are those that send the same fields."""
+        for record in reversed(records):
+            interval_s = provisional_interval_s(record.cadence, self._learned_by_shape().get(record.shape, ()))
+            if interval_s and not _is_switch(record):
+                return interval_s
+        return 0.0
+
+    def _learned_by_shape(self) -> dict[int, set[float]]:
+        if self._learned_s is None:
+            self._learned_s = {}
+            for record in self.latest:
+                if interval_s := usual_interval_s(record.cadence):
+                    self._learned_s.setdefault(record.shape, set()).add(round(interval_s, 0))
+        return self._learned_s
+
+    def _rule_limit_s(self, key: str) -> float:
+        """The silence after which a rule raises an alarm for the device."""
+        rules = (rule for rule in self.settings.silence_rules if not rule.key or fnmatchcase(key, rule.key))
+        limits_s = (rule.silent_s for rule in rules if not rule.labels or fits_labels(rule.labels, self.labels(key)))
+        return min(limits_s, default=inf)
+
+    def _with_known_cadence(self, record: LatestRecord) -> LatestRecord:
+        """A restarted stage learns each interval again. Until then, the previous one applies."""
+        if record.cadence.score >= SCORE_MAX or (previous := self.latest.get(record.key, record.shape)) is None:
+            return record
+        cadence = with_proven_interval(record.cadence, previous.cadence, record.stored_s - previous.stored_s)
+        if not usual_interval_s(cadence) and (known_s := usual_interval_s(previous.cadence)):
+            is_learning = record.stored_s - self.status.started_s < learning_s(known_s)
+            cadence = previous.cadence if is_learning else cadence
+        if not usual_interval_s(cadence):
+            cadence = with_earlier_evidence(cadence, previous.cadence)
+        return record if cadence is record.cadence else replace(record, cadence=cadence)
+
+
+def _is_switch(record: LatestRecord) -> bool:
+    """A switch reports only changes, even if it has toggled at a steady pace."""
+    return not record.cadence.repeats and is_discrete(record)
+
+
+def reading_state(device: DeviceState, quality: str, *, is_outdated: bool = False) -> DeviceState:
+    """The state of one reading. A bad device may have good readings."""
+    if device in ("disconnected", "stale"):
+        return device
+    if is_outdated:
+        return "stale"
+    return "good" if quality == "good" else "bad"

@@ -1,0 +1,1 @@
+"""Evaluates alert rules on the records of a topic, and reports their alarms. Start with `alert_rule.py`."""

@@ -1,0 +1,671 @@
+"""Evaluates an alert rule for each key, and writes a record whenever a key begins or ceases to violate it.
+
+Timers use the rule's own clock, which runs only while the rule does and is part of its state. So neither downtime nor a
+step of the wall clock makes a device look silent. A key is judged by the time in which *other* keys were heard: if the
+whole topic is silent, that is one alarm.
+
+Each firing begins a violation (`violations.py`), and so does a key in alarm that crosses another limit instead.
+
+A late record is skipped, unless `late_runs.py` finds that the clock of its key was set back.
+
+Read next: `rule_delivery.py`, which drives the timers; `system/alarms/rule_conditions.py`, which raises the conditions.
+"""
+
+from __future__ import annotations
+
+import heapq
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from fnmatch import fnmatchcase
+from itertools import chain, compress, repeat
+from operator import gt, itemgetter
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks.connector_api.claims import digest
+from headworks.errors import Refused
+from headworks.foundation.durations import span
+from headworks.model.alarms.alerts import Occurrence
+from headworks.model.alarms.rules import (
+    ALARMS_MAX,
+    DETAILED_MAX,
+    FIRING,
+    Alarm,
+    AlarmDetail,
+    Alarms,
+    RuleSpec,
+    Violation,
+)
+from headworks.model.scheduling.predicate import parse
+from headworks.model.stage.record_counts import Outcome, RecordCounts
+from headworks.records.event_order import is_late, order_ms
+from headworks.records.record_fields import RecordFields
+from headworks.records.truncation import is_marker
+from headworks.stage.alarms.alarm_text import (
+    alarm_detail,
+    excerpt,
+    key_text,
+    missing_fields,
+    render_message,
+    summary_of,
+    with_subject,
+)
+from headworks.stage.alarms.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
+from headworks.stage.alarms.key_patterns import KeyPatterns
+from headworks.stage.alarms.labelled_keys import LabelledKeys
+from headworks.stage.alarms.late_runs import GRACE_S, HeldVerdict, LateRun
+from headworks.stage.alarms.measurements import Measurements
+from headworks.stage.alarms.other_keys import with_latest, without_latest
+from headworks.stage.alarms.subjects import KeySubject, NewestTimes, Timers
+from headworks.stage.alarms.undecided_keys import UndecidedKeys
+from headworks.stage.alarms.verdicts import (
+    DECISIVE,
+    IGNORED,
+    UNDECIDED,
+    UNEVALUATED,
+    VERDICTS,
+    VIOLATING,
+    BatchVerdicts,
+    Evaluator,
+    Verdict,
+)
+from headworks.stage.alarms.violations import UNREPORTED_PREFIX, UnreportedViolations, begun_by, event_time, with_peak
+from headworks.stage.notices import LASTS_S, Notices
+from headworks.stage.signals.device_time import AHEAD_S_MAX, arrival_ms_of
+from headworks.stage.transforms.late_keys import ClocksSetBack, LateKeys
+from headworks.stage.transforms.state_store import StateStore
+from headworks.stage.transforms.transform import Result
+from headworks.streams.client.dead_letters import has_redriven
+from headworks.streams.log.record_batch import Record
+
+LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
+PRECISION = 0.05  # times are stored after this fraction of the rule's duration, not with each record
+UNMATCHED_S = 60.0  # a `key` pattern is reported once other keys have been arriving for this long
+TIMED_KEYS_MAX = 10_000  # the most recently active keys, whose newest timestamp is stored
+BATCH_RECORDS_MIN = 4  # fewer are faster one by one
+TIMES_SAVE_S_MIN, TIMES_SAVED_PER_S = 10.0, 20  # the more keys, the less often their timestamps are stored
+SAMPLE_BYTES_MAX = 200
+_TOPIC, _KEY = b"topic", SUBJECT_PREFIX  # the entry of the whole topic, and the prefix of the subjects
+_TIMES = b"times"
+_UNTIMED = -1  # instead of the timestamp of a clock that has been set back since; only the timer measures `for`
+
+
+_decode, _encode = msgspec.msgpack.Decoder(KeySubject).decode, msgspec.msgpack.Encoder().encode
+
+
+class AlertRule:
+    """A `Transform` from the records of a topic to the transitions of a rule. Other threads may read `alarms`."""
+
+    def __init__(self, spec: RuleSpec, topic: str, *, edition: int = 1, late_s: float = 0.0) -> None:
+        spec, self.latest = without_latest(spec, late_s)
+        self._spec, self._topic, self._sql = spec, topic, Evaluator(spec, edition=edition)
+        settings = topic, spec.key, spec.by, spec.where, str(bool(spec.when)), *sorted(spec.labels)
+        self.store = StateStore(f"rule {digest(*settings)}")
+        self._labelled = LabelledKeys(spec) if spec.labels else None
+        self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
+        self._listed_at, self._notices = dict[bytes, float](), Notices()
+        self._late_keys, self._clocks_set_back = LateKeys(self._notices), ClocksSetBack()
+        self._ignored_at: float | None = None  # when the first record did not match `key`
+        self._key_warning = self._message_warning = ""
+        self._key_matches = dict[bytes, bool]()  # cached results of `_matches_key`, by shortened key
+        self._matched_at = 0.0
+        self.alarms: Alarms | None = None
+        self._detailed = list[tuple[bytes, KeySubject]]()  # the oldest alarms, as of the last check
+        self._latest = dict[bytes, Record]()  # of the keys in alarm
+        self._keyed_topic = topic if spec.when and not (spec.by or spec.where) else ""
+        self._dropped = list[str]()
+        self._started_at = time.time()
+        self._arrived_at = dict[bytes, float]()  # wall clock, of the latest record of each key that has state
+        self._unseen_fields = missing_fields(spec.message, None)
+        self._edition = edition
+        self._measurements = Measurements(spec, edition=edition)
+        self._undecided = UndecidedKeys(self._measurements)
+        self.restore()
+
+    @property
+    def warning(self) -> str:
+        unmatched = self._labelled.warning if self._labelled else ""
+        texts = self._sql.warning, self._key_warning, self._message_warning, self._notices, self._clocks_set_back
+        of_latest = self.latest.warning if self.latest else ""
+        return "; ".join(filter(None, map(str, (self._undecided.warning, of_latest, unmatched, *texts))))
+
+    @property
+    def undecided(self) -> tuple[int, ...]:
+        return self._undecided.checksums
+
+    @property
+    def alarm_keys(self) -> set[bytes]:
+        return {key for key, _ in self._detailed}
+
+    def alarm_details(self) -> dict[str, AlarmDetail]:
+        """The alarms with their current values, including those that `alarms` only counts."""
+        field = self._spec.threshold[0]
+        alarms = ((self._alarm(key, subject), self._latest.get(key)) for key, subject in self._detailed)
+        return {alarm.key: alarm_detail(alarm, field, latest) for alarm, latest in alarms}
+
+    def open_violations(self) -> list[Violation]:
+        """Those of `alarm_details`, with their current peaks."""
+        return [subject.violation for _, subject in self._detailed if subject.is_firing and subject.violation]
+
+    def keep_listed(self) -> None:
+        """The system process may not have seen the brief alarms, so their time on the list starts again."""
+        self._listed_at.clear()
+
+    def retire(self, retired_at: Mapping[str, float]) -> list[Record]:
+        """Forget devices, given by their keys or as alarms display them, unless they have reported since."""
+        subjects = [key for key in self.store.entries if key.startswith(_KEY)] if retired_at else []
+        names = [(_KEY + name.encode(), name) for name in retired_at]
+        names += [(key, name) for key in subjects if (name := key_text(key[1:])) in retired_at]
+        keys = {key for key, name in names if self._last_arrival(key) <= retired_at[name]}
+        return [transition for key in sorted(keys) for transition in self._forget(key)]
+
+    def _last_arrival(self, key: bytes) -> float:
+        """After a restart, only timestamps are known, and a device's clock may be ahead."""
+        since_ms = _decode(stored).since_ms if (stored := self.store.entries.get(key)) else 0
+        newest_ms = max(since_ms, self._newest_ms.get(shortened(key), 0))
+        return self._arrived_at.get(key, min(newest_ms / 1000, self._started_at))
+
+    def reset(self, *, is_rewound: bool) -> None:
+        """Discard the stored state. If only `key` has changed, the keys that still match keep theirs."""
+        entries = self.store.entries
+        old = msgspec.msgpack.decode(entries[_TOPIC], type=Timers) if _TOPIC in entries else Timers(KeySubject())
+        is_valid = bool(self._keyed_topic) and old.keyed_topic == self._keyed_topic and not is_rewound
+        firing = [(old.topic.fired_at, "")] if old.topic.is_firing else []
+        self.unreported = UnreportedViolations(self.store)
+        self._end_violation(old.topic, time.time(), "rule changed")
+        for key in [key for key in entries if key.startswith(_KEY)]:
+            if not (is_valid and fnmatchcase(key[1:].decode(errors="replace"), self._spec.key or "*")):
+                if (subject := _decode(entries[key])).is_firing:
+                    firing.append((subject.fired_at, key_text(key[1:])))
+                    self._end_violation(subject, time.time(), "rule changed")
+                self.store.put(key, None)
+        self._dropped = [name for _, name in heapq.nsmallest(ALARMS_MAX, firing)]
+        if is_valid:
+            self.store.put(_TOPIC, _encode(replace(old, has_matched=False)))
+        else:
+            self.store.put(_TIMES, None)
+            self.store.put(_TOPIC, _encode(Timers(KeySubject(), serial=old.serial)))
+
+    def restore(self) -> None:
+        """Continue from the contents of the store."""
+        stored = self.store.entries.get(_TOPIC)
+        self.timers = msgspec.msgpack.decode(stored, type=Timers) if stored else Timers(KeySubject())
+        self.timers.keyed_topic = self._keyed_topic
+        self._saved_at = self.timers.now
+        self.timers.has_matched |= self.has_subjects()  # version 0.3.0 did not store it
+        stored = self.store.entries.get(_TIMES)
+        self._newest_ms = msgspec.msgpack.decode(stored, type=NewestTimes).by_key if stored else {}
+        self._times_due_at = 0.0
+        self.is_current = False  # whether records are applied as they arrive, and not from a backlog
+        self._key_matches.clear()
+        self.unreported = UnreportedViolations(self.store)
+
+    def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
+        if self.latest is not None:
+            records = [with_latest(record, self.latest) for record in records]
+        transitions, failed = list[Record](), dict[int, str]()
+        outcomes: dict[Outcome, list[int]] = {}
+        had_matched = self.timers.has_matched
+        numbers: Sequence[int] = range(len(records))
+        verdicts = None
+        excluded = self._excluded_by_labels(records)
+        transitions += self._drop(subject_of(records[number]) for number in excluded if not self._spec.by)
+        if len(records) >= BATCH_RECORDS_MIN and self._sql.takes_batches:
+            batch = records if isinstance(records, DecodedBatch) else DecodedBatch(records)
+            if not batch.has_markers:
+                verdicts = self._sql.evaluate_batch(batch, _cleared(self._select(batch), excluded))
+                numbers = self._notable_records(verdicts, batch.times_ms)
+                self._advance_healthy(verdicts, batch.times_ms, numbers)
+                if ignored := verdicts.indexes(IGNORED):
+                    outcomes["filtered"] = ignored
+        for number in numbers:
+            record = records[number]
+            if is_marker(record):
+                self._newest_ms.clear()
+                subjects = [key for key in self.store.entries if key.startswith(_KEY)]
+                transitions += [item for key in subjects for item in self._forget(key)]
+                continue
+            try:
+                if verdicts and (verdict := VERDICTS.get(verdicts.codes[number])):
+                    result = self._apply_evaluated(verdicts.subjects.keys[number], record, verdict)
+                else:
+                    result = "filtered" if number in excluded else self._apply(partition, record)
+            except Refused as error:
+                failed[number] = error.message
+                continue
+            if isinstance(result, list):
+                transitions += result
+            else:
+                outcomes.setdefault(result, []).append(number)
+        if verdicts and self._measurements.has_limit_fields:
+            self._note_undecided(verdicts, records)
+        self._limit_times()
+        self._save_timers(is_urgent=bool(transitions) or self.timers.has_matched != had_matched)
+        return Result(transitions, failed, outcomes)
+
+    @property
+    def can_skip(self) -> bool:
+        """Whether the rule supports `skip`. Its cost for a record is then small and bounded."""
+        is_plain = self._sql.plain_limits is not None and self._sql.takes_batches and self._labelled is None
+        return is_plain and self.latest is None and (self.timers.has_matched or not self._spec.key)
+
+    def skip(self, whole: DecodedBatch, patterns: KeyPatterns) -> RecordCounts | None:
+        """`apply` for a batch that changes no stored state. Returns None and applies nothing if it might."""
+        if whole.has_markers:
+            return None
+        if not (batch := patterns.narrowed(whole, self._spec.key) if self._spec.key else whole):
+            return RecordCounts(received=len(whole), filtered=len(whole))
+        verdicts = self._sql.evaluate_batch(batch, self._select(batch))
+        if self._notable_records(verdicts, batch.times_ms):
+            return None
+        self._advance_healthy(verdicts, batch.times_ms, ())
+        self._limit_times()
+        delivered = len(batch) - verdicts.codes.count(IGNORED)
+        return RecordCounts(received=len(whole), delivered=delivered, filtered=len(whole) - delivered)
+
+    def _excluded_by_labels(self, records: Sequence[Record]) -> set[int]:
+        if (labelled := self._labelled) is None:
+            return set()
+        tracked = self.store.entries
+        excluded = {
+            n for n, item in enumerate(records) if not labelled.selects(item, is_tracked=subject_of(item) in tracked)
+        }
+        labelled.count(len(records) - len(excluded), self.timers.now)
+        return excluded
+
+    def _drop(self, keys: Iterable[bytes]) -> list[Record]:
+        """Forget the keys whose labels no longer match."""
+        transitions = list[Record]()
+        for key in sorted(self.store.entries.keys() & set(keys)):
+            if ended := self._forget(key, outcome="rule changed"):
+                self._dropped = [*self._dropped, key_text(key[1:])][-ALARMS_MAX:]
+                transitions += ended
+        return transitions
+
+    def _note_undecided(self, verdicts: BatchVerdicts, records: Sequence[Record]) -> None:
+        if self._undecided.checked_at or verdicts.indexes(*UNDECIDED):
+            newest = dict(zip(verdicts.subjects.keys, range(len(records)), strict=True))
+            for key, number in newest.items():
+                if verdict := VERDICTS.get(verdicts.codes[number]):
+                    self._undecided.observe(key, records[number], verdict.violates, self.timers.now)
+
+    def _select(self, batch: DecodedBatch) -> bytes:
+        """For each record, whether it matches `key`."""
+        if not self._spec.key:
+            return b"\1" * len(batch)
+        known, keys, unknown = self._key_matches, batch.subjects.short_keys, 2
+        if len(known) > 2 * TIMED_KEYS_MAX or self.timers.now - self._matched_at > LASTS_S / 2:  # renews the notices
+            known.clear()
+            self._matched_at = self.timers.now
+        mask = bytearray(map(known.get, keys, repeat(unknown)))
+        number = -1
+        while (number := mask.find(unknown, number + 1)) >= 0:
+            mask[number] = known[keys[number]] = self._matches_key(batch[number])
+        if not self.timers.has_matched:  # the warning depends on the time
+            self._matches_key(batch[0])
+        return bytes(mask)
+
+    def _notable_records(self, verdicts: BatchVerdicts, times_ms: Sequence[int]) -> list[int]:
+        """The indexes of the selected records, except those of keys that are and stay healthy."""
+        if not self._spec.when or (self._spec.by and UNEVALUATED in verdicts.codes):
+            return verdicts.indexes(UNEVALUATED, *VERDICTS)
+        keys, short_keys, disordered = verdicts.subjects
+        notable = {keys[number] for number in verdicts.indexes(UNEVALUATED, *VIOLATING)} | disordered
+        notable.update(self.store.entries, [_KEY + key for key in chain(self._late_keys, self._clocks_set_back)])
+        notable -= {_TOPIC, _TIMES}
+        if 1 in (is_timed := verdicts.mask(*DECISIVE)):
+            newest_ms = map(self._newest_ms.get, compress(short_keys, is_timed), repeat(0))
+            notable.update(compress(compress(keys, is_timed), map(gt, newest_ms, compress(times_ms, is_timed))))
+        numbers = compress(range(len(keys)), map(notable.__contains__, keys)) if notable else ()
+        return [number for number in numbers if verdicts.codes[number] != IGNORED]
+
+    def _advance_healthy(self, verdicts: BatchVerdicts, times_ms: Sequence[int], notable: Iterable[int]) -> None:
+        """Note the timestamps of the records that have a verdict and are not `notable`."""
+        is_timed = verdicts.mask(*DECISIVE)
+        for number in notable:
+            is_timed[number] = False
+        if 1 in is_timed:
+            short_keys = compress(verdicts.subjects.short_keys, is_timed)
+            self._newest_ms.update(zip(short_keys, compress(times_ms, is_timed), strict=True))
+
+    def _matches_key(self, record: Record) -> bool:
+        key, pattern, timers = (record.key or b"").decode(errors="replace"), self._spec.key, self.timers
+        if fnmatchcase(key, pattern):
+            timers.has_matched = True
+            self._key_warning = ""
+            return True
+        if fnmatchcase(key.casefold(), pattern.casefold()):
+            self._notices.add("key", f"the rule ignores keys that differ from `{pattern}` only in case")
+        elif not (timers.has_matched or self._key_warning):
+            if self._ignored_at is None:
+                self._ignored_at = timers.now
+            if timers.now - self._ignored_at >= UNMATCHED_S or fnmatchcase(key, f"*/{pattern}"):
+                sample = key_text(record.key or b"")
+                self._key_warning = f"no key so far matches `{pattern}`; the topic has keys such as `{sample}`"
+        return False
+
+    def _apply(self, partition: int, record: Record) -> list[Record] | Outcome:
+        """The transitions that a record causes, or the reason why it does not count."""
+        spec = self._spec
+        if spec.key and not self._matches_key(record):
+            return "filtered"
+        if record.value is None:
+            return self._forget(subject_of(record))
+        if spec.where and not parse(spec.where)(RecordFields(partition, record)):
+            return "filtered"
+        key, verdict = self._sql.evaluate(record)
+        self._undecided.observe(key, record, verdict.violates, self.timers.now)
+        return self._apply_evaluated(key, record, verdict)
+
+    def _apply_evaluated(self, key: bytes, record: Record, verdict: Verdict) -> list[Record] | Outcome:
+        subject = _decode(stored) if (stored := self.store.entries.get(key)) else None
+        if subject is not None or verdict.violates or not self._spec.when:
+            self._arrived_at[key] = time.time() if self.is_current else min(time.time(), order_ms(record) / 1000)
+        if not self._spec.when:
+            return self._record_arrival(key, subject, record)
+        causes: Sequence[str] = ()
+        if subject is not None and (subject.is_firing or subject.since_at is not None or subject.late):
+            verdict, causes = self._measurements.decide(record, verdict, subject.causes)
+        elif verdict.violates:
+            _, causes = self._measurements.decide(record, verdict, ())
+        has_verdict = verdict.violates is not None or verdict.recovers is not None
+        if has_verdict and not self._advance_time(key, subject, order_ms(record)):
+            self._hold_late(key, subject or KeySubject(self.timers.now), record, verdict)
+            return "late"
+        if verdict.violates != 1 and subject is None:
+            return []
+        if has_verdict and (key in self._latest or len(self._latest) < 2 * DETAILED_MAX):
+            self._latest[key] = record
+        subject = subject or KeySubject(self.timers.now)
+        if has_verdict or not is_late(order_ms(record), self._newest_ms.get(shortened(key), 0)):
+            subject.causes = tuple(causes)
+        return self._apply_current(key, subject, record, verdict)
+
+    def _advance_time(self, key: bytes, subject: KeySubject | None, time_ms: int) -> bool:
+        """Make a timestamp the newest of its key. Returns false if it is late."""
+        times, short_key = self._newest_ms, shortened(key)
+        newest_ms = times.get(short_key, 0)
+        if is_late(time_ms, newest_ms) or (subject is not None and is_late(time_ms, subject.since_ms)):
+            self._late_keys.observe(key[1:], is_late=True)
+            return False
+        self._late_keys.observe(key[1:], is_late=False)
+        times[short_key] = time_ms
+        if subject is not None:
+            subject.late = None
+            if time_ms < subject.since_ms:
+                subject.since_ms = _UNTIMED
+        self._clocks_set_back.observe(key[1:], time_ms)
+        return True
+
+    def _hold_late(self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict) -> None:
+        """Keep the verdict of a late record, unless it was redriven or had arrived before the newest was stamped."""
+        now, time_ms, arrival_ms = self.timers.now, order_ms(record), arrival_ms_of(record)
+        newest_ms = max(self._newest_ms.get(shortened(key), 0), subject.since_ms)
+        if has_redriven([record]) or (arrival_ms is not None and arrival_ms < newest_ms - AHEAD_S_MAX * 1000):
+            return
+        if subject.late is None or not subject.late.is_continued_by(now, time_ms):
+            subject.late = LateRun(now, time_ms, now, time_ms, [])
+        subject.late.last_at, subject.late.last_ms = now, time_ms
+        if subject.late.is_new(verdict):
+            sample, violation = self._onset(key, record) if verdict.violates else ("", None)
+            subject.late.add(HeldVerdict(now, *verdict, sample, violation))
+        subject.seen_at = now
+        self._put(key, subject)
+
+    def _check_late(self, key: bytes, subject: KeySubject, run: LateRun, now: float) -> list[Record]:
+        """Follow a clock that was set back. The held verdicts are timed by the rule's clock."""
+        if not run.is_due(now, is_firing=subject.is_firing):
+            self._save_timers(is_urgent=self.timers.now - run.began_at < GRACE_S)  # or a restart would prolong the wait
+            return []
+        transitions = list[Record]()
+        for change in run.changes:
+            held_ms = 0 if subject.since_at is None else round((change.at - subject.since_at) * 1000)
+            wall_at = time.time() - (self.timers.now - change.at)
+            if change.violates and subject.since_at is None and not subject.is_firing:
+                subject.since_at, subject.sample = change.at, change.sample
+                subject.raised_by = subject.causes = ()
+                subject.pending = replace(change.violation or Violation(), since_at=wall_at, peak_at=wall_at)
+            transitions += self._apply_verdict(key, subject, change.verdict, held_ms, wall_at)
+        self._clocks_set_back.add(key[1:], run.last_ms, self.timers.now - run.last_at)
+        self._late_keys.observe(key[1:], is_late=False)
+        self._newest_ms[shortened(key)], self._times_due_at = run.last_ms, 0.0
+        subject.late, subject.since_ms = None, _UNTIMED
+        self._put(key, subject)
+        return transitions
+
+    def _limit_times(self) -> None:
+        if len(self._newest_ms) > 2 * TIMED_KEYS_MAX:
+            self._newest_ms = self._most_recent_times()
+
+    def _most_recent_times(self) -> dict[bytes, int]:
+        if len(self._newest_ms) <= TIMED_KEYS_MAX:
+            return self._newest_ms
+        return dict(sorted(self._newest_ms.items(), key=itemgetter(1))[-TIMED_KEYS_MAX:])
+
+    def _save_times(self) -> None:
+        """Storing them with every batch would multiply the writes of a rule whose keys are all healthy."""
+        if self.timers.now >= self._times_due_at and (self._newest_ms or _TIMES in self.store.entries):
+            self.store.put(_TIMES, _encode(NewestTimes(by_key=self._most_recent_times())))
+            self._times_due_at = self.timers.now + max(TIMES_SAVE_S_MIN, len(self._newest_ms) / TIMES_SAVED_PER_S)
+
+    def _apply_current(self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict) -> list[Record]:
+        now, time_ms = self.timers.now, order_ms(record)
+        if now - subject.seen_at > self._slack_s:
+            subject.seen_at = now
+        if verdict.violates and subject.since_at is None and not subject.is_firing:
+            subject.since_ms = time_ms
+            subject.since_arrival_ms = arrival_ms_of(record) if self._spec.for_s else None
+            subject.since_at = now
+            subject.sample, subject.pending = self._onset(key, record)
+            subject.raised_by = subject.causes
+        elif (
+            verdict.violates
+            and subject.is_firing
+            and self._measurements.is_superseded(subject.raised_by, subject.causes)
+        ):
+            self._end_violation(subject, event_time(record), "superseded")
+            subject.sample, subject.pending = self._onset(key, record)
+            subject.raised_by = subject.causes
+            self._begin_violation(key, subject, event_time(record))
+        elif verdict.violates and subject.is_firing and subject.violation:
+            subject.violation = with_peak(subject.violation, record, self._measurements)
+        elif verdict.violates and subject.pending:
+            subject.pending = with_peak(subject.pending, record, self._measurements)
+        held_ms = 0 if subject.since_ms == _UNTIMED else time_ms - subject.since_ms
+        if not held_ms and subject.since_at is not None and subject.since_arrival_ms:  # the clock may be frozen
+            held_ms = (arrival_ms_of(record) or 0) - subject.since_arrival_ms
+        transitions = self._apply_verdict(key, subject, verdict, held_ms, event_time(record))
+        self._put(key, subject)
+        return transitions
+
+    def _apply_verdict(
+        self, key: bytes, subject: KeySubject, verdict: Verdict, held_ms: int, wall_at: float
+    ) -> list[Record]:
+        """A null verdict, as for a missing field, changes nothing. `held_ms`: since the violation began, if any."""
+        transitions = []
+        if subject.is_firing:
+            if verdict.recovers == 1 and verdict.violates != 1:
+                transitions.append(self._toggle(key, subject, wall_at))
+        elif verdict.violates is not None:
+            held_ms += verdict.violates  # a value holds until the next one
+            if subject.since_at is not None and held_ms > self._spec.for_s * 1000:
+                transitions.append(self._toggle(key, subject, wall_at))
+                return transitions + self._apply_verdict(key, subject, verdict, 0, wall_at)
+            if not verdict.violates:
+                subject.since_at = subject.pending = None
+        return transitions
+
+    def _onset(self, key: bytes, record: Record) -> tuple[str, Violation]:
+        """The sample and the violation, for the first violating record of a key."""
+        spec = self._spec
+        exceeded = self._measurements.exceeded(record, spec.message)
+        violation = begun_by(record, exceeded)
+        if not spec.message:
+            summary = summary_of(violation, spec.when, record)
+            violation = replace(violation, headline=f"{key_text(key[1:]) or self._topic}: {summary}")
+        return self._sample(key, record), violation
+
+    def _sample(self, key: bytes, record: Record) -> str:
+        if self._spec.message:
+            if self._unseen_fields:
+                self._unseen_fields &= missing_fields(self._spec.message, record)
+                names = ", ".join(f"`{name}`" for name in sorted(self._unseen_fields))
+                self._message_warning = names and f"`message` uses {names}, which no violating record has had so far"
+            return render_message(self._spec.message, key_text(key[1:]) or self._topic, record)
+        return f"{self._spec.when[:200]}: {excerpt(record.value or b'', SAMPLE_BYTES_MAX)}"
+
+    def _record_arrival(self, key: bytes, subject: KeySubject | None, record: Record) -> list[Record]:
+        timers, transitions = self.timers, []
+        # A long pause counts only in part, or all keys would be overdue when the first one returns.
+        timers.heard_s += min(timers.now - timers.topic.seen_at, self._spec.silent_s / 2)
+        timers.topic.seen_at = timers.now
+        if timers.topic.is_firing:
+            timers.resumed_s = timers.heard_s
+            transitions.append(self._toggle(_TOPIC, timers.topic, time.time()))
+        if subject is None or subject.is_firing or timers.heard_s - subject.seen_at > self._slack_s:
+            subject = subject or KeySubject()
+            subject.seen_at = timers.heard_s
+            if subject.pending is None and len(self.store.entries) <= TIMED_KEYS_MAX:  # for the labels of its alarm
+                subject.pending = begun_by(record, None)
+            transitions += [self._toggle(key, subject, time.time())] if subject.is_firing else []
+            self._put(key, subject)
+        return transitions
+
+    def check_timers(self, now: float, heard_s: float) -> list[Record]:
+        """Fire the timers that were due when `timers` had these values, and update `alarms`.
+
+        All records that the topic had at that moment must have been applied.
+        """
+        spec, timers, transitions, listed = self._spec, self.timers, list[Record](), list[tuple[bytes, KeySubject]]()
+        for key, stored in list(self.store.entries.items()):
+            if key == _TIMES or key.startswith(UNREPORTED_PREFIX):
+                continue
+            subject = timers.topic if key == _TOPIC else _decode(stored)
+            if subject.late is not None:
+                transitions += self._check_late(key, subject, subject.late, now)
+            age_s = (now if spec.when or key == _TOPIC else heard_s) - subject.seen_at - self._slack_s
+            if key != _TOPIC and 0 < spec.forget_s <= age_s:
+                transitions += self._forget(key)
+                continue
+            if spec.when:
+                is_due = subject.since_at is not None and now - subject.since_at >= spec.for_s
+            else:
+                is_due = age_s >= spec.silent_s and (key == _TOPIC or heard_s - timers.resumed_s >= spec.silent_s)
+            if is_due and not subject.is_firing:
+                silent_since = self._arrived_at.get(key, time.time() - spec.silent_s)
+                transitions.append(self._toggle(key, subject, time.time() if spec.when else silent_since))
+            if subject.fired_at:
+                if timers.now - self._listed_at.setdefault(key, timers.now) < LISTED_S_MIN or subject.is_firing:
+                    listed.append((key, subject))
+                else:
+                    subject.fired_at, subject.violation = 0.0, None
+                    del self._listed_at[key]
+                self._put(key, subject)
+        self._undecided.update_warning(timers.now)
+        self._save_times()
+        self._save_timers()
+        self._detailed = heapq.nsmallest(DETAILED_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))
+        kept = self.alarm_keys if len(self._latest) > DETAILED_MAX else self.store.entries
+        self._latest = {key: record for key, record in self._latest.items() if key in kept}
+        self._arrived_at = {key: at for key, at in self._arrived_at.items() if key in self.store.entries}
+        oldest = self._detailed[:ALARMS_MAX]
+        newest_at = max((subject.fired_at for _, subject in listed), default=0.0)
+        self.alarms = Alarms(
+            [self._alarm(*pair) for pair in oldest], len(listed) - len(oldest), newest_at, dropped=self._dropped
+        )
+        return transitions
+
+    def _forget(self, key: bytes, *, outcome: str = "retired") -> list[Record]:
+        stored = self.store.entries.get(key)
+        self.store.put(key, None)
+        self._listed_at.pop(key, None)
+        self._newest_ms.pop(shortened(key), None)
+        self._undecided.forget(key)
+        if stored and (subject := _decode(stored)).is_firing:
+            return [self._toggle(key, subject, time.time(), outcome=outcome)]
+        return []
+
+    def _put(self, key: bytes, subject: KeySubject) -> None:
+        if key != _TOPIC:
+            is_needed = self._spec.silent_s or subject.fired_at or subject.since_at is not None
+            has_late = subject.late is not None
+            self.store.put(key, _encode(subject) if is_needed or has_late else None)
+        elif subject != msgspec.msgpack.decode(self.store.entries[key], type=Timers).topic:
+            self._save_timers(is_urgent=True)
+
+    def has_subjects(self) -> bool:
+        """Whether the rule has state for any key."""
+        return any(key.startswith(_KEY) for key in self.store.entries)
+
+    def _save_timers(self, *, is_urgent: bool = False) -> None:
+        is_running = not self.timers.topic.is_firing if self._spec.silent_s else self.has_subjects()
+        is_due = is_running and self.timers.now - self._saved_at > self._slack_s
+        if is_urgent or is_due or self.store.has_changes or _TOPIC not in self.store.entries:
+            self.store.put(_TOPIC, _encode(self.timers))
+            self._saved_at = self.timers.now
+
+    def _toggle(self, key: bytes, subject: KeySubject, wall_at: float, *, outcome: str = "recovered") -> Record:
+        subject.is_firing, subject.since_at = not subject.is_firing, None
+        subject.fired_at = subject.fired_at or time.time()
+        if subject.is_firing:
+            self._begin_violation(key, subject, wall_at)
+        else:
+            self._end_violation(subject, wall_at, outcome)
+        alarm, state = self._alarm(key, subject), FIRING if subject.is_firing else "resolved"
+        self._dropped = [name for name in self._dropped if name != alarm.key]
+        value = {"rule": self._spec.name, "state": state, "subject": alarm.key or None, "text": alarm.text}
+        return Record(None if key == _TOPIC else key[1:] or None, msgspec.json.encode(value))
+
+    def _begin_violation(self, key: bytes, subject: KeySubject, wall_at: float) -> None:
+        """The ID depends on the first record, so that reading a topic again adds no episodes."""
+        begun, now = subject.pending or Violation(since_at=wall_at), time.time()
+        if not self._spec.when:
+            begun = replace(begun, since_at=wall_at)
+        subject.pending, subject.violation = None, begun
+        self.timers.serial = max(self.timers.serial + 1, int(now * 1000))
+        self._listed_at.pop(key, None)
+        alarm = self._alarm(key, subject)
+        id = digest(self._spec.name, key.hex(), str(begun.since_at), str(begun.offset))
+        subject.violation = replace(
+            begun, id=id, serial=self.timers.serial, key=alarm.key, text=alarm.text, raised_at=round(now, 3)
+        )
+        self._report(subject.violation)
+
+    def _end_violation(self, subject: KeySubject, wall_at: float, outcome: str) -> None:
+        if (violation := subject.violation) is None or violation.resolved_at is not None:
+            return
+        if wall_at <= violation.since_at:  # the device's clock is frozen or was set back
+            wall_at = violation.since_at + max(0.0, time.time() - violation.raised_at)
+        subject.violation = replace(violation, resolved_at=wall_at, outcome=outcome)
+        self._report(subject.violation)
+
+    def _report(self, violation: Violation) -> None:
+        if self._spec.notifies and not self.unreported.put(violation):
+            self._notices.add("episodes", "some alarms are missing from the history, because too many await storage")
+
+    def _alarm(self, key: bytes, subject: KeySubject) -> Alarm:
+        name = "" if key == _TOPIC else key_text(key[1:])
+        text = self._text(key, name, subject.sample)
+        if (violation := subject.violation) is None:
+            return Alarm(name, text)
+        if self._edition > 1:
+            text = violation.headline or text
+        occurrence = Occurrence(violation.serial, violation.raised_at, rearms=self._edition > 1)
+        return Alarm(name, text, occurrence, violation.record_key, violation.label_candidates)
+
+    def _text(self, key: bytes, name: str, sample: str) -> str:
+        spec = self._spec
+        if spec.message and key != _TOPIC:
+            message = sample if spec.when else render_message(spec.message, name or self._topic, None)
+            return with_subject(spec.message, name or self._topic, message)
+        if spec.when:
+            return f"{name or self._topic} has {sample}"
+        if key == _TOPIC:
+            matching = "matching " * bool(spec.key or spec.where)
+            return f"{self._topic} has had no {matching}records for {span(spec.silent_s)}"
+        return f"{name or 'a sender without a key'} has sent nothing for {span(spec.silent_s)}"
+
+
+def _cleared(mask: bytes, indexes: set[int]) -> bytes:
+    return bytes(bit and number not in indexes for number, bit in enumerate(mask)) if indexes else mask

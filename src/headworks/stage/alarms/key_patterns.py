@@ -1,0 +1,55 @@
+"""Divides a batch among the `key` patterns of a topic's rules in one pass, instead of one pass for each rule."""
+
+from __future__ import annotations
+
+import threading
+from collections import defaultdict
+from fnmatch import fnmatchcase
+
+from headworks.stage.alarms.decoded_batch import DecodedBatch
+
+PATTERNS_MAX, KEYS_MAX = 500, 50_000  # beyond these, they are forgotten and learned again
+PART_FRACTION_MAX = 0.125  # a part is decoded again, which pays only if it is small
+
+
+class KeyPatterns:
+    """Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._patterns = set[str]()
+        self._matches = dict[bytes, tuple[str, ...]]()  # by shortened key
+
+    def narrowed(self, batch: DecodedBatch, pattern: str) -> DecodedBatch:
+        """At least the records whose key matches, if necessary ignoring case, since a rule warns of those."""
+        with self._lock:
+            if pattern not in self._patterns:
+                self._patterns = {pattern, *self._patterns} if len(self._patterns) < PATTERNS_MAX else {pattern}
+                self._matches = {}
+        return batch.once("parts", lambda: self._parts(batch)).get(pattern, batch)
+
+    def _parts(self, batch: DecodedBatch) -> dict[str, DecodedBatch]:
+        with self._lock:
+            if len(self._matches) > KEYS_MAX:
+                self._matches = {}
+            patterns, known = self._patterns, self._matches
+        by_matches = defaultdict[tuple[str, ...], list[int]](list)
+        for index, short_key in enumerate(batch.subjects.short_keys):
+            if (matches := known.get(short_key)) is None:
+                matches = known[short_key] = _matching(patterns, batch[index].key or b"")
+            by_matches[matches].append(index)
+        indexes: dict[str, list[int]] = {pattern: [] for pattern in patterns}
+        for matches, members in by_matches.items():
+            for pattern in matches:
+                indexes[pattern] += members
+        return {
+            pattern: DecodedBatch([batch[index] for index in sorted(members)])
+            for pattern, members in indexes.items()
+            if len(members) <= PART_FRACTION_MAX * len(batch)
+        }
+
+
+def _matching(patterns: set[str], key: bytes) -> tuple[str, ...]:
+    text = key.decode(errors="replace")
+    folded = text.casefold()
+    return tuple(item for item in patterns if fnmatchcase(text, item) or fnmatchcase(folded, item.casefold()))

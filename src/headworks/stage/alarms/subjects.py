@@ -1,0 +1,51 @@
+"""The stored state of a rule. Fields are only appended, so that older versions can read it.
+
+Read next: `alert_rule.py`; docs/contributors/formats/stage-state.md.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from headworks.model.alarms.rules import Violation
+from headworks.stage.alarms.late_runs import LateRun
+
+
+class Subject(msgspec.Struct, array_like=True, gc=False):
+    """The state of a key. Times are on the rule's clock, unless noted."""
+
+    seen_at: float = 0.0  # for silence, on the scale of `Timers.heard_s`
+    since_at: float | None = None  # `when` has held since then …
+    since_ms: int = 0  # … which is this timestamp of a record
+    is_firing: bool = False
+    fired_at: float = 0.0  # wall clock; 0 once the alarm is no longer listed
+    sample: str = ""  # the condition at that time, and the record that met it
+
+
+class KeySubject(Subject, array_like=True, gc=False):
+    """Versions up to 0.4.0 read this entry as a `Subject`."""
+
+    late: LateRun | None = None
+    since_arrival_ms: int | None = None  # of the record that has `since_ms`
+    causes: tuple[str, ...] = ()  # see `measurements.py`
+    raised_by: tuple[str, ...] = ()  # the causes at the beginning of the violation
+    pending: Violation | None = None  # the violation that waits for `for`
+    violation: Violation | None = None  # the latest one that has fired
+
+
+class NewestTimes(Subject, array_like=True, gc=False):
+    """The newest timestamp of each key, healthy ones included. Version 0.3.0 reads this entry as an idle subject."""
+
+    by_key: dict[bytes, int] = {}
+
+
+class Timers(msgspec.Struct, array_like=True):
+    """The state of the whole topic."""
+
+    topic: KeySubject
+    now: float = 0.0
+    heard_s: float = 0.0  # the time in which records have been arriving
+    resumed_s: float = 0.0  # its value at the end of the last outage
+    has_matched: bool = False  # whether any record has matched `key`
+    keyed_topic: str = ""  # the topic, if the subjects are its keys and the rule has a threshold
+    serial: int = 0  # of the newest violation

@@ -1,1 +1,0 @@
-"""Evaluates alert rules on the records of a topic."""

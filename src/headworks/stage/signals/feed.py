@@ -1,0 +1,133 @@
+"""Reports the latest stored record of each key, and the status of the source, to the system process.
+
+See `model/signals/device_readings.py` for the protocol, and `headworks/signals/` for the receiver.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+import zlib
+from collections.abc import Callable, Sequence
+from itertools import takewhile
+from operator import attrgetter
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks.errors import Error
+from headworks.model.signals.device_readings import (
+    HEARTBEAT_S,
+    KEY_BYTES_MAX,
+    PATH,
+    RECORD_BYTES_MAX,
+    RECORDS_MAX,
+    Cadence,
+    DeviceReceipt,
+    DeviceUpdate,
+    LatestRecord,
+    LatestRecords,
+    SourceStatus,
+)
+from headworks.signals.intervals import after_gap, message_gap_s
+from headworks.streams.log.record_batch import Record
+from headworks.unit.calls import Endpoint, call_once
+
+TIMEOUT_S, RETRY_S = 2.0, 1.0
+SILENCE_FRACTION = 0.1  # heartbeats slow down as a silence grows, so that each device is found overdue in time
+_NO_CADENCE = Cadence()
+_decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class DeviceFeed:
+    """One thread adds records, and another sends them."""
+
+    def __init__(
+        self, topic: str, source: str, units: dict[str, str], clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._template = DeviceUpdate(os.urandom(8).hex(), 0, topic, source, units, [])
+        self.has_fixed_fields = False  # see `LiveSource`
+        self._shapes: dict[bytes | None, int] = {}  # by key, if the fields are fixed
+        self._clock = clock
+        self._latest = LatestRecords()
+        self._lock = threading.Lock()
+        self._number = self._confirmed = 0
+        self._retry_at = self._sent_at = 0.0
+        self._active_at = now_s = clock()
+        self._status = SourceStatus(started_s=now_s, connected_s=now_s)
+        self._sent_status: SourceStatus | None = None
+
+    def add(self, records: Sequence[Record]) -> None:
+        """Note records that the topic has stored."""
+        shape_of = self._fixed_shape if self.has_fixed_fields else _shape
+        newest = {
+            (key or b"", shape_of(key, value)): (number, value, time_ms)
+            for number, (key, value, _, time_ms, _) in enumerate(records, self._number + 1)
+            if value and len(value) <= RECORD_BYTES_MAX and len(key or b"") <= KEY_BYTES_MAX
+        }
+        self._number += len(records)
+        self._active_at = now_s = self._clock()
+        needs_cadence = not (self.has_fixed_fields and self._status.is_subscription)
+        latest = []
+        for (encoded_key, shape), (number, value, time_ms) in newest.items():
+            key = encoded_key.decode("utf-8", "replace")
+            if needs_cadence and (previous := self._latest.get(key, shape)):
+                gap_s = message_gap_s(now_s - previous.stored_s, (time_ms - previous.time_ms) / 1000)
+                cadence = after_gap(previous.cadence, gap_s, is_repetition=value == previous.value)
+            else:
+                cadence = _NO_CADENCE
+            latest.append(LatestRecord(key, shape, value, time_ms, number, now_s, cadence))
+        latest.sort(key=attrgetter("number"))
+        with self._lock:
+            self._latest.update(latest)
+
+    def _fixed_shape(self, key: bytes | None, value: bytes) -> int:
+        if (shape := self._shapes.get(key)) is None:
+            if len(self._shapes) >= RECORDS_MAX:
+                self._shapes.clear()
+            shape = self._shapes[key] = _shape(key, value)
+        return shape
+
+    def observe(self, status: SourceStatus) -> None:
+        """Note the source's current status."""
+        connected_s = self._status.connected_s
+        if self._status.outage and not status.outage:
+            self._active_at = connected_s = self._clock()
+        self._status = replace(status, started_s=self._status.started_s, connected_s=connected_s)
+
+    def update_after(self, number: int) -> DeviceUpdate:
+        """The records that a receiver lacks if it has those up to `number`."""
+        with self._lock:
+            records = list(takewhile(lambda record: record.number > number, reversed(self._latest)))
+        return replace(self._template, after=number, records=records[::-1], status=self._status, sent_s=self._clock())
+
+    def send(self) -> None:
+        """Send the changes, or a heartbeat if one is due. While the system process is unavailable, they wait."""
+        endpoint, now_s = Endpoint(), self._clock()
+        if not (endpoint.path and endpoint.token) or now_s < self._retry_at:
+            return
+        update = self.update_after(self._confirmed)
+        has_news = bool(update.records) or update.status != self._sent_status
+        if not has_news and now_s < self._sent_at + self._heartbeat_s(now_s):
+            return
+        try:
+            response = call_once(endpoint, "POST", PATH, msgspec.msgpack.encode(update), TIMEOUT_S)
+        except (Error, OSError):
+            self._retry_at = self._clock() + RETRY_S
+            return
+        self._confirmed = msgspec.json.decode(response, type=DeviceReceipt).number
+        self._sent_at = now_s
+        self._sent_status = update.status
+
+    def _heartbeat_s(self, now_s: float) -> float:
+        if self._status.is_exhaustive or not self._number:
+            return HEARTBEAT_S
+        return min(HEARTBEAT_S, SILENCE_FRACTION * (now_s - self._active_at))
+
+
+def _shape(_key: bytes | None, value: bytes) -> int:
+    try:
+        return zlib.crc32(",".join(_decode_fields(value)).encode())
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return 0

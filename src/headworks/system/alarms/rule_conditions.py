@@ -1,0 +1,109 @@
+"""Conditions for the alarms that alert rules report (`stage/alarms/alert_rule.py`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+
+from headworks.model.alarms.rules import (
+    ALARMS_MAX,
+    EVIDENCE_S,
+    RULE,
+    Alarms,
+    alarm_id,
+    others_id,
+    rule_unit,
+    split_alarm_id,
+)
+from headworks.model.health.conditions import Condition, Kind
+from headworks.model.stage.specs import TargetState
+from headworks.model.state import State, Status
+from headworks.names import short
+from headworks.system.alarms.labels import LabelSource, alarm_labels, no_labels
+from headworks.system.health.sources.stages import StageTargets
+
+__all__ = ["RULE"]
+
+EVIDENCE_S_MAX = 2 * EVIDENCE_S
+
+
+def rule_conditions(state: State, targets: StageTargets, labels_of: LabelSource = no_labels) -> Iterator[Condition]:
+    """One condition for each listed alarm. They alert at once, because a rule has its own duration."""
+    for instance in targets:
+        stage = unit.stage if (unit := state.unit(instance)) is not None else None
+        if stage is None or not (stage.rule and stage.rule.notifies) or (alarms := _alarms(targets, instance)) is None:
+            continue
+        name, command = stage.rule.name, f"hw topic tail {stage.target_topics[0]}"
+        condition = partial(
+            Condition, command=command, affects=(instance,), final=True, kind=Kind.RULE, severity=stage.rule.severity
+        )
+        for alarm in alarms.listed[:ALARMS_MAX]:
+            id = alarm_id(name, alarm.key)
+            labels = alarm_labels(state, labels_of, id, alarm)
+            yield condition(id, f"rule {name}: {alarm.text}", occurrence=alarm.occurrence, labels=labels)
+        if alarms.more:
+            text = f"rule {name}: further keys violate it, currently {alarms.more:,}"
+            yield condition(others_id(name), text, recurred_at=alarms.newest_at)
+    yield from _last_known_alarms(state, targets)
+
+
+def _last_known_alarms(state: State, targets: StageTargets) -> Iterator[Condition]:
+    """The open alerts of rules that are stopped, or have not reported yet."""
+    for id, alert in state.alerts.items():
+        problem = alert.problem
+        if problem.group or problem.shared:
+            continue
+        rule, key = split_alarm_id(id)
+        unit = rule_unit(rule)
+        if not rule or unit not in state.instances or _alarms(targets, unit) is not None:
+            continue
+        if key not in state.alert_controls.retiring(unit).values():
+            yield Condition(
+                id, problem.text, "this is the last known state, because the rule is not running",
+                f"hw why {short(unit)}", (unit,), final=True, kind=Kind.RULE, since_at=alert.since_at,
+                severity=problem.severity, labels=problem.labels, occurrence=problem.occurrence,
+            )  # fmt: skip
+
+
+def is_evaluating(targets: StageTargets, unit: str) -> bool:
+    """Whether a rule's stage runs and is not blocked."""
+    return any(report.alarms is not None and not report.problem for report in targets.get(unit, ()))
+
+
+def is_idle(targets: StageTargets, unit: str) -> bool:
+    """Whether a rule's stage has reported that it has no state for any key."""
+    alarms = _alarms(targets, unit)
+    return alarms is not None and alarms.is_idle
+
+
+def are_evaluated(state: State, targets: StageTargets, monotonic: float) -> bool:
+    """Whether each rule of this node that should run has recently reported that it is working."""
+    units = state.spec.units.values() if state.spec is not None else ()
+    instances = (state.instances.get(unit.full_name) for unit in units if unit.stage is not None and unit.stage.rule)
+    return all(
+        instance.status is Status.READY
+        and any(_is_working(report, monotonic) for report in targets.get(instance.name, ()))
+        for instance in instances
+        if instance is not None and instance.up and not instance.held
+    )
+
+
+def _is_working(report: TargetState, monotonic: float) -> bool:
+    """A stage that has kept running through an update does not report when it was evaluated."""
+    is_recent = not report.evaluated_s or monotonic - report.evaluated_s < EVIDENCE_S_MAX
+    return report.alarms is not None and not report.problem and is_recent
+
+
+def rule_resolution(state: State, targets: StageTargets, id: str, text: str) -> str:
+    """Return why a rule's alert is resolved; empty until a restarted or stopped rule has reported."""
+    name = id.split(":")[1]
+    if (unit := rule_unit(name)) not in state.instances:
+        return f"rule {name} no longer runs on this node"
+    if (alarms := _alarms(targets, unit)) is None:
+        return ""
+    is_dropped = len(alarms.dropped) == ALARMS_MAX if id == others_id(name) else split_alarm_id(id)[1] in alarms.dropped
+    return f"{'rule changed, state unknown' if is_dropped else 'resolved'}: {text or id}"
+
+
+def _alarms(targets: StageTargets, instance: str) -> Alarms | None:
+    return next((report.alarms for report in targets.get(instance, ())), None)

@@ -1,1 +1,0 @@
-"""Lists alerts across nodes, and replicates silences and acknowledgements."""

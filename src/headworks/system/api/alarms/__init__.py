@@ -1,0 +1,1 @@
+"""Endpoints for alerts, their episodes, silences and notifications, and for the reports of rules."""

@@ -1,0 +1,361 @@
+"""Endpoints for listing and acknowledging open alerts.
+
+A server queries the other nodes here instead of through `forwarding/all_nodes.py`, which would take a device's key such
+as `shop/pump` for the name of a unit. `core/alarms/alerts.py` decides when a problem becomes an alert.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Annotated, TypeVar
+from urllib.parse import unquote
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks import names
+from headworks.core.alarms.alert_exchange import AlertExchange
+from headworks.core.alarms.alerts import complete_groups
+from headworks.core.alarms.episode_log import EpisodeLog
+from headworks.errors import Error, NotFound, Refused
+from headworks.foundation.redact import MARK
+from headworks.model.alarms.alerts import Alert, AlertAcknowledged
+from headworks.model.alarms.controls import NOTE_CHARS_MAX, silences_in
+from headworks.model.alarms.rules import AlarmDetail, rule_unit, split_alarm_id
+from headworks.model.cluster.merged_response import Unreachable, with_node_suffix
+from headworks.model.signals.devices import split_device_id
+from headworks.model.state import State
+from headworks.names import on_node, short, short_names, split_node, unit_of
+from headworks.system.alarms import replication
+from headworks.system.alarms.ended import acknowledge_ended, ended_alarms
+from headworks.system.alarms.redaction import without_secrets
+from headworks.system.alarms.rule_conditions import is_evaluating
+from headworks.system.alarms.shapes import (
+    AlarmReading,
+    AlertCounts,
+    AlertShape,
+    count_alerts,
+    shape,
+    silence_shape,
+    urgency,
+)
+from headworks.system.api.context import ApiContext
+from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.forwarding.other_nodes import query_nodes
+from headworks.system.api.logs.logs import run_output
+from headworks.system.api.request_body import body_of, caller_of, calling_node, is_set, number
+from headworks.system.api.supervision.requests import sanitize_text
+from headworks.system.cluster.peers import Question, decode_response
+from headworks.system.health.sources.nodes import is_unknown
+
+__all__ = ["AlertShape", "alert_for"]
+
+EXPLAINED_MAX = 10  # alerts that include their last output
+LISTED_MAX = 100_000
+Shape = TypeVar("Shape")
+
+
+class Alerts(msgspec.Struct, frozen=True):
+    """Response of GET /v1/alerts: oldest first, or most urgent first with `all`. `counts` ignores the filters.
+
+    `ended`: the alarms that have ended without an acknowledgement.
+    """
+
+    alerts: list[AlertShape]
+    counts: AlertCounts | msgspec.UnsetType = msgspec.UNSET
+    unreachable: list[Unreachable] | msgspec.UnsetType = msgspec.UNSET
+    ended: list[AlertShape] = []
+    schema: str = "hw.alerts/1"
+
+
+class Acknowledgement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/alerts/{about}. `release` withdraws the acknowledgement.
+
+    `by` is the user on whose behalf a program such as the console sends the request.
+    """
+
+    note: str = ""
+    release: bool = False
+    by: str = ""
+
+
+class Acknowledgements(Acknowledgement, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/acknowledgements."""
+
+    alerts: Annotated[list[str], msgspec.Meta(max_length=LISTED_MAX)] = []
+
+
+class Acknowledged(msgspec.Struct, frozen=True):
+    """Response of POST /v1/acknowledgements. The `missing` alerts are resolved, or known only to an offline node."""
+
+    alerts: list[AlertShape]
+    missing: list[str]
+    schema: str = "hw.acknowledgements/1"
+
+
+@endpoint("GET", "/v1/alerts", role="viewer", query=("all", "about"), numbers=("limit",), nodes=True)
+async def alerts(context: ApiContext, http: Http) -> Alerts:
+    """List open alerts.
+
+    `all` includes the other nodes, and each key of a flood instead of the alert that they share.
+    """
+    log = await context.alerts.current_episodes()
+    stored, is_all = context.controller.state.alerts, is_set(http, "all")
+    limit = int(number(http, "limit", LISTED_MAX, LISTED_MAX))
+    hidden = set(complete_groups(stored)) if is_all else {id for id, alert in stored.items() if alert.problem.group}
+    if calling_node(http):
+        hidden |= {id for id, alert in stored.items() if alert.problem.shared}
+    selected = sorted((alert for id, alert in stored.items() if id not in hidden), key=lambda alert: alert.since_at)
+    shapes = _current_shapes(context, selected)
+    for index in [index for index, alert in enumerate(selected) if alert.problem.run and limit][-EXPLAINED_MAX:]:
+        shapes[index] = replace(shapes[index], output=await run_output(http, context.home, selected[index].problem.run))
+    if calling_node(http):
+        return await redacted(context, Alerts(shapes))
+    response = await _with_other_nodes(context, shapes) if is_all else Alerts(shapes)
+    subject = await original_id(context, local_id(context, http.query_params.get("about", "")))
+    if is_all:
+        context.alerts.episode_replication.refresh_soon()
+    current = {*stored, *context.alerts.reported_alarms(), *(alert.about for alert in response.alerts)}
+    ended = ended_alarms(log, current, of_all_nodes=is_all)
+
+    def selection(shapes: list[AlertShape]) -> list[AlertShape]:
+        return [alert for alert in shapes if subject in ("", alert.about)][:limit]
+
+    return replace(response, alerts=selection(response.alerts), ended=selection(ended))
+
+
+async def _with_other_nodes(context: ApiContext, own: list[AlertShape]) -> Alerts:
+    """A node's response replaces this server's copies of its alerts, except those that it has not raised yet."""
+    queries = {node: [("all", 1)] for node in context.nodes.peers.managed}
+    responses = await query_nodes(context, "/v1/alerts", queries, Alerts)
+    remote = [_of_node(alert, node) for node, response in responses.found.items() for alert in response.alerts]
+    kept = [alert for alert in own if alert.node not in responses.found or alert.state == "active"]
+    merged = sorted({alert.about: alert for alert in (*kept, *remote)}.values(), key=urgency)
+    return Alerts(merged, count_alerts(merged), unreachable_nodes(context, responses.missing))
+
+
+@endpoint("POST", "/v1/alerts/{about:path}", role="responder", body=Acknowledgement)
+async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
+    """Acknowledge an alert, which stops its reminders."""
+    body = await body_of(http, Acknowledgement)
+    by, note = await author_and_note(http, body.by, body.note)
+    subject = await original_id(context, local_id(context, http.path_params["about"]))
+    name, node = split_node(subject)
+    log = await context.alerts.current_episodes()
+    awaiting = [
+        episode.about
+        for episode, _ in log.ended_unacknowledged()
+        if subject in (episode.about, short_names(episode.about))
+    ]
+    if awaiting:
+        subject = awaiting[0]
+    elif not node and split_alarm_id(name)[0] and name not in context.controller.state.alerts:
+        subject = await _alarm_on_other_node(context, name)
+    elif node not in context.nodes.peers.managed:
+        ended = [episode.about for episode, _ in log.ended_unacknowledged() if not episode.node]
+        subject = _resolve_subject(context.controller.state, subject, ended)
+    elif ":" not in name and "/" not in name:
+        subject = names.DEFAULT_APP + subject
+    if not (acknowledged := await acknowledge_ids(context, Acknowledgements(note, body.release, by, [subject]))).alerts:
+        raise _not_found(subject)
+    return acknowledged.alerts[0]
+
+
+@endpoint("POST", replication.PATH, role="admin", body=AlertExchange, nodes=True)
+async def exchange_alerts(context: ApiContext, http: Http) -> AlertExchange:
+    """Exchange silences, retirements and acknowledgements between nodes."""
+    response = await context.alerts.replication.respond(await body_of(http, AlertExchange), calling_node(http) or "-")
+    cleaned = await redacted(context, AlertExchange(flood=response.flood, alerts=response.alerts))
+    return replace(response, flood=cleaned.flood, alerts=cleaned.alerts)
+
+
+async def acknowledge_ids(context: ApiContext, request: Acknowledgements) -> Acknowledged:
+    """Update this node's alerts, copies included, and the originals. An offline node gets it from the copy later."""
+    request = replace(request, alerts=[await original_id(context, id) for id in request.alerts])
+    selected = set(request.alerts)
+    await context.alerts.replication.commit(
+        AlertAcknowledged(id, request.by, request.note, request.release)
+        for id, alert in context.controller.state.alerts.items()
+        if id in selected or (alert.problem.group and alert.problem.group in selected)
+    )
+    stored = filter(None, map(context.controller.state.alerts.get, request.alerts))
+    shapes = {alert.about: alert for alert in (*_current_shapes(context, stored), *await _forward(context, request))}
+    log, now = await context.alerts.current_episodes(), context.clock.now().wall
+    if not request.release and (
+        ended := acknowledge_ended(log, _without_own_alert(context, selected), request.by, request.note, now)
+    ):
+        await context.alerts.episodes.commit()
+        shapes = {alert.about: alert for alert in ended} | shapes
+    return Acknowledged(list(shapes.values()), [id for id in request.alerts if id not in shapes])
+
+
+def _without_own_alert(context: ApiContext, ids: Iterable[str]) -> list[str]:
+    """The episodes of this node's open alerts follow those alerts."""
+    return [id for id in ids if split_node(id)[1] or id not in context.controller.state.alerts]
+
+
+async def _forward(context: ApiContext, request: Acknowledgements) -> list[AlertShape]:
+    by_node = dict[str, list[str]]()
+    for subject, node in map(split_node, request.alerts):
+        by_node.setdefault(node, []).append(subject)
+    requests = {
+        node: Question("POST", "/v1/acknowledgements", msgspec.json.encode(replace(request, alerts=by_node[node])))
+        for node in by_node.keys() & context.nodes.peers.managed
+    }
+    shapes = list[AlertShape]()
+    for node, response in (await context.nodes.peers.ask_all(requests)).items():
+        with suppress(Error):
+            shapes += [_of_node(alert, node) for alert in decode_response(node, response, Acknowledged).alerts]
+    return shapes
+
+
+async def author_and_note(http: Http, by: str, note: str) -> tuple[str, str]:
+    """Validate the fields that every action of an operator has."""
+    if len(note) > NOTE_CHARS_MAX:
+        raise Refused(f"cannot save a note of {len(note)} characters", hint=f"use at most {NOTE_CHARS_MAX} characters")
+    return sanitize_text(by) or await caller_of(http), sanitize_text(note, NOTE_CHARS_MAX)
+
+
+async def redacted(context: ApiContext, response: Shape) -> Shape:
+    """Remove this node's secrets from a response to another node. IDs stay, since nodes match their copies by them."""
+    return await without_secrets(context.secrets, response)
+
+
+def unreachable_nodes(context: ApiContext, errors: Mapping[str, Error]) -> list[Unreachable]:
+    """Describe the nodes that have not responded."""
+    return [Unreachable(node, error.message, context.nodes.peers.is_edge(node)) for node, error in errors.items()]
+
+
+async def alert_for(context: ApiContext, name: str) -> AlertShape | None:
+    """Return the alert for an instance's unit, if there is one."""
+    if (alert := context.controller.state.alerts.get(unit_of(name))) is None:
+        return None
+    await context.alerts.episodes.loaded.wait()
+    return _with_episode(shape(alert), alert, context.alerts.episodes.log)
+
+
+def _current_shapes(context: ApiContext, stored: Iterable[Alert]) -> list[AlertShape]:
+    """Add what is not stored: the silence, the state and the current value."""
+    state, now = context.controller.state, context.clock.now().wall
+    silences = silences_in("active", state.alert_controls, now, context.alerts.replication.node)
+    by_id = {alert.problem.about: alert for alert in stored}
+    shapes, targets = [shape(alert) for alert in by_id.values()], context.unit_data.stage_targets()
+    readings = _readings(context, shapes)
+    for index, alert in enumerate(shapes):
+        is_stopped = alert.about in readings and not is_evaluating(targets, rule_unit(alert.rule))
+        status = "recovering" if context.alerts.is_recovering(alert.about) else "active"
+        silence = silences.find(alert.about, by_id[alert.about].problem)
+        shapes[index] = replace(
+            _with_episode(alert, by_id[alert.about], context.alerts.episodes.log),
+            state="stale" if is_stopped or is_unknown(context.nodes, alert.about) else status,
+            silence=silence_shape(silence, now) if silence else None,
+            reading=readings.get(alert.about),
+        )
+    return shapes
+
+
+def _with_episode(shown: AlertShape, alert: Alert, log: EpisodeLog) -> AlertShape:
+    if (occurrence := alert.problem.occurrence) is not None:
+        run = log.run_until(shown.about, occurrence.serial)
+    else:
+        run = [latest] if (latest := log.latest(shown.about)) and latest.resolved_at is None else []
+    if not run:
+        return shown
+    episode = run[0]
+    return replace(
+        shown, episode=episode.id, headline=episode.headline, occurrences=len(run), resolved_at=episode.resolved_at
+    )
+
+
+def _readings(context: ApiContext, shapes: Sequence[AlertShape]) -> dict[str, AlarmReading]:
+    readings = {}
+    for name in {alert.rule for alert in shapes if alert.rule}:
+        unit = context.controller.state.unit(rule_unit(name))
+        if unit is None or unit.stage is None or (rule := unit.stage.rule) is None:
+            continue
+        details = context.alerts.details.get(unit.full_name, {})
+        field, limit = rule.threshold
+        for alert in shapes:
+            if alert.rule == name and not alert.node:
+                detail = details.get(alert.key, AlarmDetail(""))
+                key = detail.record_key or (None if rule.by else alert.key or None)
+                health = context.unit_data.devices.state_of(unit.stage.source, key)
+                state = health.state if health else ""
+                readings[alert.about] = AlarmReading(
+                    unit.stage.source, key, rule.by, detail.field or field, limit, detail.value, detail.at, state
+                )
+    return readings
+
+
+def _of_node(alert: AlertShape, node: str) -> AlertShape:
+    text, command = with_node_suffix(alert.text, node, ""), f"hw status --node {node}"
+    return replace(alert, about=on_node(alert.about, node), text=text, command=command, node=node)
+
+
+def local_id(context: ApiContext, id: str) -> str:
+    """The ID without the name of this node, which links include."""
+    return id.removesuffix(f"@{context.alerts.replication.node}")
+
+
+async def original_id(context: ApiContext, id: str) -> str:
+    """The ID of the open alarm that was shown with a redacted key. Other IDs are returned unchanged."""
+    if MARK not in unquote(id):
+        return id
+    redactor = await asyncio.to_thread(context.secrets.redactor)
+    ended = (episode.about for episode, _ in context.alerts.episodes.log.ended_unacknowledged())
+    matches = [other for other in {*context.controller.state.alerts, *ended} if redactor.identifier(other) == id]
+    if len(matches) > 1:
+        raise Refused(
+            f"cannot choose among {len(matches)} alarms with a redacted key", hint="run `hw alert ls` on the server"
+        )
+    return next(iter(matches), id)
+
+
+async def _alarm_on_other_node(context: ApiContext, id: str) -> str:
+    """Complete the ID of an alarm with the node on which it is open."""
+    remote = (await _with_other_nodes(context, [])).alerts
+    known = {*context.controller.state.alerts, *(alert.about for alert in remote)}
+    ended = (episode.about for episode, _ in context.alerts.episodes.log.ended_unacknowledged())
+    matches = sorted(subject for subject in known if split_node(subject)[0] == id)
+    matches = matches or sorted(subject for subject in ended if split_node(subject)[0] == id)
+    if len(matches) > 1:
+        raise Refused(f"cannot choose among the alerts for {id}", hint=f"name one of: {', '.join(matches)}")
+    if not matches:
+        raise _not_found(id)
+    return matches[0]
+
+
+def _resolve_subject(state: State, name: str, ended: list[str]) -> str:
+    """Resolve a name such as `web`, `web.2` or `storage:/var` to the subject of an alert."""
+    if name in state.alerts:
+        return name
+    try:
+        unit = unit_of(names.resolve(name, state.instances)[0])
+    except Error:
+        return _failure_of_device(state, name, ended)
+    if unit in state.alerts:
+        return unit
+    related = [subject for subject in state.alerts if unit in map(unit_of, subject.split(":"))]
+    if len(related) > 1:
+        raise Refused(f"cannot choose among the alerts for {short(unit)}", hint=f"name one of: {', '.join(related)}")
+    if not related:
+        raise _not_found(unit)
+    return related[0]
+
+
+def _failure_of_device(state: State, key: str, ended: list[str]) -> str:
+    matches = [subject for subject in state.alerts if key and split_device_id(subject)[1] == key]
+    matches = matches or [subject for subject in ended if key and split_device_id(subject)[1] == key]
+    if len(matches) > 1:
+        raise Refused(f"cannot choose among the alerts for {key}", hint=f"name one of: {', '.join(matches)}")
+    if not matches:
+        raise _not_found(key)
+    return matches[0]
+
+
+def _not_found(subject: str) -> NotFound:
+    return NotFound(
+        f"cannot find an alert for {short(subject)[:200]}", hint="list alerts with `hw alert ls`", code="no_alert"
+    )

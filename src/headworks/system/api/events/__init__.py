@@ -1,0 +1,1 @@
+"""Endpoints for the platform's events and their archives, and the recording of changes."""

@@ -1,1 +1,0 @@
-"""Endpoints for logs, events and their archives."""

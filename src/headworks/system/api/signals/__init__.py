@@ -1,0 +1,1 @@
+"""Endpoints for devices and live values."""

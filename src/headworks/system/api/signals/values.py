@@ -1,0 +1,100 @@
+"""Endpoints for values: `/v1/values` for users and `/v1/self/values` for units, which differ in the recorded writer.
+
+    curl … http://hw/v1/values?name=plc.*
+    curl … -X PUT -d '{"plc.level": 1.62, "plc.flow": {"value": 0, "quality": "bad"}}' http://hw/v1/values
+
+Invalid readings in a batch are listed by name in a successful response, and the rest are accepted.
+
+`/v1/values/watch` streams one line of JSON per batch of changes, starting immediately with all matching values. `lost`
+counts the readings dropped because the client was slow. An empty line every `KEEP_ALIVE_S` serves as a heartbeat.
+
+Read next: `headworks/values/` (the engine), `system/api/data/channel.py` (high-volume writes).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import msgspec
+from starlette.responses import StreamingResponse
+
+from headworks.errors import Unavailable
+from headworks.system.api.context import ApiContext
+from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.request_body import caller_of, content, is_for_units, number, unit_of
+from headworks.system.api.signals.given_values import Given, parse_named
+from headworks.system.unit_data.unit_data import UnitData
+from headworks.values import Scalar, SetResult, Value
+
+RESPONSE_VALUES_MAX = 10_000
+BODY_BYTES_MAX = 8 << 20
+KEEP_ALIVE_S = 15.0
+WATCHES_MAX = 200
+
+
+class Values(msgspec.Struct, frozen=True):
+    """Response of GET /v1/values."""
+
+    values: list[Value]
+    schema: str = "hw.values/1"
+
+
+@endpoint("GET", "/v1/values", role="viewer", query=("name*", "after"), numbers=("limit",))
+@endpoint("GET", "/v1/self/values", query=("name*", "after"), numbers=("limit",))
+async def values(context: ApiContext, http: Http) -> Values:
+    """Get the latest readings.
+
+    Returns the values whose names match `name`, starting after `after`.
+    """
+    query = http.query_params
+    limit = int(number(http, "limit", 1000, RESPONSE_VALUES_MAX))
+    listed = await context.unit_data.values.list(query.getlist("name"), after=query.get("after", ""), limit=limit)
+    return Values(context.unit_data.devices.with_states(listed))
+
+
+@endpoint("PUT", "/v1/values", role="admin", body=dict[str, Scalar | Given])
+@endpoint("PUT", "/v1/self/values", body=dict[str, Scalar | Given])
+async def write(context: ApiContext, http: Http) -> SetResult:
+    """Set values by name."""
+    by = unit_of(context, http).instance if is_for_units(http.url.path) else await caller_of(http)
+    readings, unread = parse_named(await content(http, BODY_BYTES_MAX))
+    written = await context.unit_data.values.set(readings, by)
+    return SetResult(written.taken, {**unread, **written.refused})
+
+
+@endpoint("DELETE", "/v1/values", role="admin", query=("name*",))
+async def forget(context: ApiContext, http: Http) -> SetResult:
+    """Delete values."""
+    return SetResult(await context.unit_data.values.forget(http.query_params.getlist("name")))
+
+
+@endpoint("GET", "/v1/values/watch", role="admin", query=("name*",))
+async def watch(context: ApiContext, http: Http) -> StreamingResponse:
+    """Stream readings as newline-delimited JSON."""
+    engine = context.unit_data.values
+    if engine.statistics()["watches"] >= WATCHES_MAX:
+        raise Unavailable("cannot watch values: too many active watchers")
+    return StreamingResponse(
+        _lines(context.unit_data, http.query_params.getlist("name")), media_type="application/jsonl"
+    )
+
+
+async def _lines(unit_data: UnitData, patterns: list[str]) -> AsyncIterator[bytes]:
+    watches, watching = unit_data.watches, await unit_data.values.watch(patterns)
+    watches.add(watching)
+    try:
+        while True:
+            try:
+                async with asyncio.timeout(KEEP_ALIVE_S):
+                    changes = await watching.next()
+            except TimeoutError:
+                yield b"\n"
+            except Unavailable:
+                return  # the watch was closed: this process is exiting
+            else:
+                rated = unit_data.devices.with_states(changes.values)
+                yield msgspec.json.encode(msgspec.structs.replace(changes, values=rated)) + b"\n"
+    finally:
+        watches.discard(watching)
+        watching.close()

@@ -1,0 +1,1 @@
+"""The facts that the system process keeps for stages: their wiring, identity and incidents."""
