@@ -19,11 +19,11 @@ from msgspec.structs import replace
 from headworks.foundation import files
 from headworks.model.signals.device_readings import DeviceUpdate
 from headworks.model.signals.devices import DeviceState, Labels
-from headworks.model.specs import PlatformSpec
+from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.stage.specs import SHARED, StageSpec, without_topic_options
 from headworks.names import split_app, unit_of
 from headworks.signals.labels import TopicLabels, topic_labels
 from headworks.signals.readings import readings_of
-from headworks.signals.shared_topics import shared_topic_of
 from headworks.signals.states import DeviceHealth, StageDevices, StageSettings, reading_state
 from headworks.values.types import Value
 
@@ -153,7 +153,7 @@ class DeviceTable:
     def shared_topic(self, topic: str) -> str:
         """See `Device.shared_topic`."""
         if topic not in self._shared_topics:
-            self._shared_topics[topic] = shared_topic_of(self._spec.units.values(), topic)
+            self._shared_topics[topic] = _shared_topic_of(self._spec.units.values(), topic)
         return self._shared_topics[topic]
 
     def keys_of(self, topic: str) -> set[str]:
@@ -223,3 +223,20 @@ def _before_reboot(update: DeviceUpdate) -> DeviceUpdate:
     """The monotonic clock has restarted, so the snapshot was taken before its origin."""
     records = [replace(record, stored_s=record.stored_s - update.sent_s) for record in update.records]
     return replace(update, sent_s=0.0, records=records)
+
+
+def _shared_topic_of(units: Iterable[UnitSpec], topic: str) -> str:
+    """The shared topic that has the central history of a node's own topic; empty if none receives it unchanged."""
+    stages = [unit.stage for unit in units if unit.stage is not None and unit.here != ()]
+    reached = [topic]
+    for name in reached:  # which grows meanwhile
+        if name.startswith(f"{SHARED}:"):
+            return name.removeprefix(f"{SHARED}:")
+        copies = (stage for stage in stages if without_topic_options(stage.source) == name and _is_copy(stage))
+        targets = (without_topic_options(target) for stage in copies for target in stage.targets)
+        reached += [target for target in targets if target not in reached]
+    return ""
+
+
+def _is_copy(stage: StageSpec) -> bool:
+    return not (stage.sql or stage.program or stage.plugin or stage.rule)

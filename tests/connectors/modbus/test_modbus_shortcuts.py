@@ -14,10 +14,9 @@ from pymodbus.pdu import DecodePDU, register_message
 
 from headworks.connector_api.polling.driver import Point
 from headworks.connector_api.polling.fields import PolledField
-from headworks.connectors.modbus.fields import ORDERS, decoder_of, parse_field
+from headworks.connectors.modbus.fields import ORDERS, ScaledField, decoder_of, parse_field
 from headworks.connectors.modbus.runtime.tcp_link import registers_in, response_head
 from headworks.connectors.modbus.runtime.unit import ModbusUnit
-from headworks.connectors.modbus.scaling import ScaledField
 
 DIGITS = st.integers(-1000, 1000) | st.integers(-(10**40), 10**40)
 NUMBERS = st.builds(lambda digits, exponent: f"{digits}e{exponent}", DIGITS, st.integers(-6, 1) | st.integers(-119, 99))

@@ -17,8 +17,8 @@ from asyncua.server.monitored_item_service import MonitoredItemService
 from asyncua.server.uaprocessor import UaProcessor
 
 from headworks.connectors.opcua.runtime.limits import OperationLimit
+from headworks.connectors.opcua.runtime.publishing import NUMBER_MAX, MessageSequence
 from headworks.connectors.opcua.runtime.revisions import Timing, describe, revised_s
-from headworks.connectors.opcua.runtime.sequence import NUMBER_MAX, MessageSequence
 from support.opcua import opcua_server
 from support.opcua_reader import RUNTIME, Read, Reader, threaded_relay
 from support.ports import free_port

@@ -16,7 +16,6 @@ import msgspec
 
 from headworks.config.building.declared import Declared
 from headworks.config.building.device_lists import build_device_interval, build_lists, build_units
-from headworks.config.building.raw_payloads import check_raw_topics
 from headworks.config.building.similar_stages import suggest_device_lists
 from headworks.config.building.stage_tables import build_lookups, check_lookup_topics, check_state, check_state_per_node
 from headworks.config.reading.suggestions import did_you_mean
@@ -303,7 +302,7 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
     suggest_device_lists(declarations)
     stages = [(declared, stage) for declared, _, stage in declarations]
     _check_filtered_replicas(stages)
-    check_raw_topics(stages, topics)
+    _check_raw_topics(stages, topics)
     written = {target for _, stage in stages for target in stage.target_topics}
     for declared, stage in stages:
         check_lookup_topics(declared, stage, topics)
@@ -413,3 +412,30 @@ def _check_columns(declared: Declared, sql: str, schema: str) -> None:
     if (problem := stage_query_problem(sql, (), fields)) and problem[1] is not None:
         hint = did_you_mean(problem[1], fields, "fields") or f"fields: {', '.join(fields)}"
         declared.refuse(("sql",), f"the source records have no field `{problem[1]}`", hint)
+
+
+def _check_raw_topics(stages: Sequence[tuple[Declared, StageSpec]], topics: Mapping[str, TopicSpec]) -> None:
+    """The topic of `raw:` must keep every payload of one source, and nothing else."""
+    writers = Counter(topic for _, stage in stages for topic in (stage.raw, *stage.target_topics))
+    for declared, stage in stages:
+        if not stage.raw:
+            continue
+        topic = topics.get(stage.raw)
+        if not _has_transient_payloads(stage.source):
+            message = "`raw` requires a source with payloads that cannot be replayed, such as MQTT or a webhook"
+            declared.refuse(("raw",), message, "remove `raw`", key=True)
+        elif topic is None:
+            hint = f"declare it: `topics: {{{stage.raw}: {{retention: 30d}}}}`"
+            declared.refuse(("raw",), f"unknown topic `{stage.raw}`", hint)
+        elif topic.compact or topic.schema is not None:
+            declared.refuse(("raw",), f"`{stage.raw}` would not keep every payload", "remove its `compact` or `schema`")
+        elif writers[stage.raw] > 1:
+            declared.refuse(("raw",), f"`{stage.raw}` also receives other records", "use a separate topic")
+
+
+def _has_transient_payloads(source: str) -> bool:
+    try:
+        connector = SOURCES[parse_with_placeholders(source).kind]
+    except (ValueError, KeyError):  # already reported
+        return True
+    return not (connector.replayable or connector.check_fields)

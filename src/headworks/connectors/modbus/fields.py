@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from itertools import pairwise
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from headworks.connector_api.float32 import float32_text
 from headworks.connector_api.polling.driver import Bad, Point, Result, Suspect
@@ -20,7 +20,7 @@ from headworks.connector_api.polling.fields import (
     check_field_name,
     scaling_in,
 )
-from headworks.connectors.modbus.scaling import ScaledField
+from headworks.model.records.field_types import FLOAT64
 
 GAP = 20  # unused addresses that a request spans by default
 EXPONENT_MAX = 10  # of a SunSpec scale factor
@@ -46,6 +46,7 @@ _OPTIONS = {  # the syntax and an example
     "sf": (re.compile(_INTEGER, re.ASCII), "40082"),
     "unit": (re.compile(r"\d{1,3}(?:\|\d{1,3})*", re.ASCII), "3|4"),
 }
+EXACT_LIMIT = 10**28  # up to here, the default context of `Decimal` does not round either
 
 
 class ModbusField(NamedTuple):
@@ -253,3 +254,34 @@ def plan_requests(fields: Mapping[str, ModbusField], count_max: int, gap_max: in
         else:
             requests.append(ReadRequest(field.table, start, end, {name: field}))
     return requests
+
+
+class ScaledField(PolledField):
+    """Scales integers without `Decimal`, which would cost more than the rest of their decoding.
+
+    It computes `(raw * factor + addend) / divisor` in integers. That division rounds once, like `float(Decimal)`.
+    """
+
+    def __init__(self, point: Point[Any], scale: Decimal, offset: Decimal) -> None:
+        super().__init__(point, scale, offset)
+        self._divisor: int = 10 ** max(_places(scale), _places(offset))
+        self._factor = _times(scale, self._divisor)
+        self._addend = _times(offset, self._divisor)
+        is_negative_zero = offset.is_zero() and offset.is_signed()  # which integers lack
+        self._raw_limit = 0
+        if self.field_type is FLOAT64 and self._factor and not is_negative_zero:
+            self._raw_limit = (EXACT_LIMIT - abs(self._addend)) // abs(self._factor)
+
+    def reading(self, raw: Any) -> Reading:
+        if type(raw) is int and abs(raw) < self._raw_limit:
+            return (raw * self._factor + self._addend) / self._divisor
+        return super().reading(raw)
+
+
+def _places(number: Decimal) -> int:
+    return max(0, -int(number.as_tuple().exponent))
+
+
+def _times(number: Decimal, multiple: int) -> int:
+    numerator, denominator = number.as_integer_ratio()
+    return numerator * multiple // denominator

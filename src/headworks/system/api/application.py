@@ -25,6 +25,7 @@ from headworks.foundation.http_server import error_response, json_response
 from headworks.native.accounts import real_uid
 from headworks.nodes.calls import NO_MEMBER, STORE_PATH, TUNNEL_PATH
 from headworks.nodes.identity import edge_denied
+from headworks.portability import require_linux
 from headworks.system.api.access import enforcement
 from headworks.system.api.access.gate import GrantGate
 from headworks.system.api.cluster import served_store
@@ -34,11 +35,18 @@ from headworks.system.api.endpoints import Endpoint, Http, endpoints
 from headworks.system.api.events.events import visible_to
 from headworks.system.api.events.recording import recorded
 from headworks.system.api.forwarding import all_nodes, node_responses
-from headworks.system.api.linux_features import check_supported
 from headworks.system.api.request_body import calling_edge, is_for_units, unit_of
 from headworks.system.api.supervision import live
 
 ENDPOINTS = endpoints()  # imports all handlers before the first request
+LINUX_FEATURES = {  # by the first part of a path
+    "apps": "releases",
+    "certificates": "the proxy",
+    "nodes": "clusters",
+    "replicated": "replicated services",
+    "sessions": "sessions",
+    "shares": "clusters",
+}
 
 
 def application(context: ApiContext) -> Any:
@@ -56,7 +64,7 @@ def application(context: ApiContext) -> Any:
 
 def _route(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitable[Response]]:
     async def handle(http: Http) -> Any:
-        check_supported(declared.method, declared.path)
+        _check_supported(declared.method, declared.path)
         if is_for_units(declared.path):
             unit_of(context, http)
         return visible_to(http, await all_nodes.answer(context, declared, http))
@@ -184,3 +192,9 @@ class _NodeGuard:
                 hint="authenticate with a node certificate",
             )
             await _refuse(error, scope, receive, send)
+
+
+def _check_supported(method: str, path: str) -> None:
+    """Raise if this system lacks the feature behind an endpoint. Queries are allowed, and find nothing."""
+    if method != "GET" and (feature := LINUX_FEATURES.get(path.removeprefix("/v1/").partition("/")[0])):
+        require_linux(feature)

@@ -18,10 +18,11 @@ from headworks.core.releases.deployed_apps import failed_release, release_name
 from headworks.errors import Error
 from headworks.host.platform_versions import Versions, versions_of
 from headworks.model.releases.releases import OF_PLATFORM
+from headworks.model.state import Instance
+from headworks.model.supervision.resource_limits import ResourceLimits
 from headworks.streams.broker.usage import Usage, read_usage
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.monitoring import limit_metrics
 from headworks.system.api.streaming import stages
 from headworks.system.health.metrics import METRICS as HEALTH_METRICS
 from headworks.system.health.metrics import Sample, samples
@@ -30,6 +31,15 @@ from headworks.system.processes.declared_topics import DeclaredTopics
 from headworks.system.proxy import traffic
 from headworks.system.views.snapshot import Snapshot, counts, is_met
 
+LIMIT_METRICS = {
+    "headworks_unit_memory_limit_bytes": ("gauge", "`limits.memory` of the run"),
+    "headworks_unit_cpu_limit_ratio": ("gauge", "`limits.cpus` of the run, in cores"),
+    "headworks_unit_pids_limit": ("gauge", "`limits.pids` of the run"),
+    "headworks_unit_pids": ("gauge", "Processes and threads in the run's cgroup"),
+    "headworks_unit_oom_kills_total": ("counter", "Runs killed for lack of memory"),
+    "headworks_unit_cpu_throttled_seconds_total": ("counter", "Time during which the run was held to its CPU limit"),
+    "headworks_unit_forks_denied_total": ("counter", "New processes and threads denied by the run's limit"),
+}
 if TYPE_CHECKING:
     from headworks.streams.client.connect import ClusterAddress
 
@@ -41,7 +51,7 @@ METRICS = {
     "headworks_unit_restarts_total": ("counter", "Restarts after a failure since the platform started"),
     "headworks_unit_cpu_ratio": ("gauge", "CPU usage, in cores"),
     "headworks_unit_memory_bytes": ("gauge", "Resident memory of all processes of the run"),
-    **limit_metrics.METRICS,
+    **LIMIT_METRICS,
     "headworks_log_dropped_bytes_total": ("counter", "Output bytes dropped since the system process started"),
     "headworks_values_dropped_total": ("counter", "Readings dropped by a unit or before reaching Redis"),
     "headworks_units": ("gauge", "Instances by state"),
@@ -118,7 +128,7 @@ def text(snapshot: Snapshot, totals: Mapping[str, float], more: Iterable[Sample]
             lines["headworks_unit_cpu_ratio"].append(_line(labels, cpu_percent / 100))
         if rss_bytes is not None:
             lines["headworks_unit_memory_bytes"].append(_line(labels, rss_bytes))
-        for metric, value in limit_metrics.limit_values(snapshot, instance):
+        for metric, value in _limit_values(snapshot, instance):
             lines[metric].append(_line(labels, value))
     for name, lost in sorted(snapshot.dropped.items()):
         lines["headworks_log_dropped_bytes_total"].append(_line({"instance": name}, lost))
@@ -215,3 +225,21 @@ def _offsets(address: ClusterAddress) -> list[Sample]:
         labels = {"group": lag.group, "topic": lag.topic, "partition": str(lag.partition)}
         metric_samples.append(("headworks_group_lag_records", labels, lag.records))
     return metric_samples
+
+
+def _limit_values(snapshot: Snapshot, instance: Instance) -> Iterator[tuple[str, float]]:
+    """Yield the name and value of each metric that applies to the instance."""
+    unit = snapshot.state.spec_of(instance)
+    limits = unit.resources if unit and unit.resources else ResourceLimits()
+    values = {
+        "headworks_unit_memory_limit_bytes": limits.memory_bytes,
+        "headworks_unit_cpu_limit_ratio": limits.cpus,
+        "headworks_unit_pids_limit": limits.pids,
+    }
+    if limits.memory_bytes or instance.oom_kills:
+        values["headworks_unit_oom_kills_total"] = instance.oom_kills
+    if usage := snapshot.cgroup_of(instance):
+        values["headworks_unit_pids"] = usage.pids
+        values["headworks_unit_cpu_throttled_seconds_total"] = usage.throttled_s
+        values["headworks_unit_forks_denied_total"] = usage.forks_denied
+    return ((name, value) for name, value in values.items() if value is not None)
