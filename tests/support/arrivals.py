@@ -7,7 +7,7 @@
 
 The key of a record is `n % KEYS`. Each reader returns the numbers that arrived since its last call.
 
-Used by `channel_kills.py` and tests/faults/stages/.
+Used by `channel_kills.py` and tests/faults/stage/.
 """
 
 from __future__ import annotations

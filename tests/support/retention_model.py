@@ -1,6 +1,6 @@
 """The reference model of retention in one partition, as docs/topics/retention.md describes it.
 
-It uses no code of the product. The test is `tests/unit/broker/test_retention_model.py`.
+It uses no code of the product. The test is `tests/unit/streams/broker/test_retention_model.py`.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ after an update, and a different configuration digest would look like a changed 
 counts only while it is set, as declared with `Since` (`compatibility.py`). A new setting needs no change here.
 
 Versions up to 0.3.0 deviate from that rule in a few fields. These exceptions are frozen, and pinned by
-tests/unit/core/test_released_digests.py.
+tests/unit/model/test_released_digests.py.
 """
 
 from __future__ import annotations

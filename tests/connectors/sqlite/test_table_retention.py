@@ -1,4 +1,4 @@
-"""The option `retention` of a table, and the time index. `tests/faults/stages/test_recompute.py` has PostgreSQL."""
+"""The option `retention` of a table, and the time index. `tests/faults/stage/test_recompute.py` has PostgreSQL."""
 
 from __future__ import annotations
 

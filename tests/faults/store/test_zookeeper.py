@@ -62,7 +62,7 @@ def engines(server: Ensemble) -> ZookeeperEngines:
 @pytest.mark.slow
 @asynchronous
 async def test_zookeepers_own_client_shows_the_entries(server: Ensemble) -> None:
-    """For entries written by real nodes, see tests/system/nodes/test_store_servers.py."""
+    """For entries written by real nodes, see tests/system/cluster/test_store_servers.py."""
     store = await open_cluster(server.url(), "/headworks/plant")
     app = "/headworks/plant/app/murmur"
     shown = {"deploy/murmur-0.1.zip": b"sha256:1f", "version/murmur-0.1": b'{"state": "running"}'}

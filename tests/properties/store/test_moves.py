@@ -1,7 +1,7 @@
 """Migration of the cluster store under writes and elections, with the migrating process crashing at any step.
 
 One location is always authoritative, no acknowledged write is lost, and no leader writes after its successor. The
-engines are in memory, so many scenarios run at once. tests/system/nodes/ uses real servers.
+engines are in memory, so many scenarios run at once. tests/system/cluster/ uses real servers.
 """
 
 from __future__ import annotations

@@ -56,7 +56,7 @@ def settings_of(here: Site) -> tuple[Path, dict[str, dict[str, list[str]]]]:
 
 def test_every_check_has_a_test_that_causes_its_fault() -> None:
     text = "".join(file.read_text() for file in Path(__file__).parent.glob("test_doctor_*.py"))
-    text += (Path(__file__).parents[1] / "nodes/test_hosted_store.py").read_text()
+    text += (Path(__file__).parents[1] / "cluster/test_hosted_store.py").read_text()
     checks = all_checks()
     assert len(checks) >= 25
     assert [name for name in checks if f"def test_doctor_checks_{name.replace('-', '_')}(" not in text] == []

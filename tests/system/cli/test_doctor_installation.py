@@ -82,7 +82,7 @@ def test_doctor_checks_platform_version() -> None:
 def test_doctor_checks_ssh_penalties(
     monkeypatch: pytest.MonkeyPatch, penalties: str, exempt: str, problems: int
 ) -> None:
-    """A script stands in for `sshd -G`; `nodes/test_port_443.py` uses a real server."""
+    """A script stands in for `sshd -G`; `cluster/test_port_443.py` uses a real server."""
     with site() as here:
         program, configuration = here.root / "sshd", here.root / "nginx.conf"
         program.write_text(f"#!/bin/sh\necho 'persourcepenalties {penalties}\npersourcepenaltyexemptlist {exempt}'")
