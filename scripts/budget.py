@@ -60,6 +60,11 @@ class Recorded:
         """The CPU seconds, or more for a file that mostly waits, because it occupies a worker meanwhile."""
         return max(self.shard_cpu_s or 0.0, (self.shard_wall_s or 0.0) * CORES / END_TO_END.processes)
 
+    @property
+    def whole_load_s(self) -> float:
+        """The load of all tests of the file. One without a shard runs whole in the gate."""
+        return max(self.shard_load_s, self.gate_cpu_s or 0.0)
+
 
 class Budget:
     """The table of costs of a suite."""
@@ -78,6 +83,10 @@ class Budget:
         if selection.is_reduced:
             return sorted(selection.tests, key=lambda file: -(self.of(file).gate_cpu_s or 0.0))
         return sorted(selection.tests, key=lambda file: -(self.of(file).shard_wall_s or 0.0))
+
+    def cheapest_first(self, selection: Selection) -> list[str]:
+        """Order the files so that a failure is likely to show early."""
+        return sorted(selection.tests, key=lambda file: self.of(file).whole_load_s)
 
     def shards(self) -> dict[int, list[str]]:
         """Return the files outside the gate by shard. Those that have none yet run in the first."""

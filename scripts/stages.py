@@ -2,7 +2,7 @@
 
 A stage is a directory of tests/. Similar stages share a pool of pytest workers, so that no CPU is idle while the last
 test of a stage finishes. The output of a pool goes to build/tests/<pool>.log and the terminal (see pytest_process.py).
-`suite.py` selects the tests, and `budget.py` has their costs and shards.
+`suite.py` and `subjects.py` select the tests, and `budget.py` has their costs and shards.
 
 The exit status is 0 only if no test failed or hung, every pool ran a test and, with CI=true, every skipped test is
 listed in tests/skips.txt. In the gate, a shard or `--all`, a few end-to-end tests may pass in a rerun, and are then
@@ -27,6 +27,7 @@ from cost_report import totals_by_file, write_costs
 from nightly import nightly_variables
 from pytest_process import OUT, PytestProcess
 from pytest_report import Result
+from subjects import Subjects, changed_files
 from suite import ON_REQUEST, STAGES, Pool, Selection, Stage, Suite
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -35,6 +36,7 @@ NIGHTLY_SILENCE_S_MAX = 18_000
 RERUNS_MAX = 3
 NIGHTLY_PROCESSES_MAX = 4  # tests of full size are CPU-bound
 FAILURES_SHOWN = 20
+SHARED_FILES_SHOWN = 5
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -46,15 +48,19 @@ def main(arguments: Sequence[str]) -> int:
     selection = select(suite, budget, options)
     if selection.errors:
         return summary(Result(problems=selection.errors))
+    files = budget.cheapest_first(selection) if options.changed else budget.longest_first(selection)
+    if options.list or (options.changed and not files):
+        print("\n".join(files) or "No test is affected.")
+        return 0
     options.variables = nightly_variables(options.small) if options.nightly else {}
     options.variables["TEST_PATIENCE"] = str(options.patience)
     options.variables["TEST_GATE"] = "1" if selection.is_reduced else ""
     total = Result()
     try:
-        if not (options.quick or options.paths or options.subject):
+        if not (options.quick or options.paths or options.subject or options.changed):
             download_programs()
-        for pool, files in files_by_pool(budget.longest_first(selection)).items():
-            total.add(run(pool, files, selection, options))
+        for pool, group in files_by_pool(files).items():
+            total.add(run(pool, group, selection, options))
     except KeyboardInterrupt:
         total.problems.append("interrupted")
     if total.costs:
@@ -93,14 +99,16 @@ def parse(arguments: Sequence[str], suite: Suite, budget: Budget) -> argparse.Na
     )
     paths_help = f"run only these files, directories or stages ({', '.join(names)}); whole, except with --ci"
     parser.add_argument("paths", nargs="*", metavar="PATH", help=paths_help)
-    subjects = list(suite.subjects())
+    subjects = list(Subjects(suite).patterns)
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--fast", action="store_true", help="run only the fast stages")
     mode.add_argument("--journeys", action="store_true", help="run only the journeys")
     mode.add_argument("--ci", action="store_true", help="run the gate (25 minutes)")
     mode.add_argument("--shard", type=int, metavar="K", help="run one shard of the other tests (20 minutes)")
     mode.add_argument("--subject", choices=subjects, metavar="NAME", help=f"run all tests of: {', '.join(subjects)}")
-    mode.add_argument("--all", action="store_true", help="run every test (hours)")
+    mode.add_argument("--changed", metavar="BASE", help="run the tests that the changes since a commit can break")
+    mode.add_argument("--all", action="store_true", help="run every test")
+    parser.add_argument("--list", action="store_true", help="print the selected files, and run nothing")
     parser.add_argument("--nightly", action="store_true", help="use full sizes and new seeds (implies --all)")
     parser.add_argument("--small", action="store_true", help="with --nightly, use the default test sizes")
     parser.add_argument("--record", action="store_true", help=f"store the costs of the files that pass in {TABLE}")
@@ -111,7 +119,7 @@ def parse(arguments: Sequence[str], suite: Suite, budget: Budget) -> argparse.Na
     options.paths = [f"tests/{path}" if path in names else Path(path).as_posix() for path in options.paths]
     options.pytest = list(arguments[end + 1 :])
     is_complete = options.ci or options.all or options.shard is not None
-    is_default = not (is_complete or options.subject or options.nightly or options.paths)
+    is_default = not (is_complete or options.subject or options.changed or options.nightly or options.paths)
     options.quick = options.fast or options.journeys or is_default
     options.rerun = is_complete and not (options.no_rerun or options.nightly)
     for path in options.paths:
@@ -122,7 +130,7 @@ def parse(arguments: Sequence[str], suite: Suite, budget: Budget) -> argparse.Na
     if options.shard is not None and options.shard not in budget.shards():
         parser.error(f"unknown shard: {options.shard} (choose from {', '.join(map(str, budget.shards()))})")
     if options.record and (options.quick or options.nightly or options.pytest):
-        parser.error("--record needs --ci, --shard, --subject, --all or a path, without --nightly or pytest arguments")
+        parser.error("--record needs a selection, such as --ci or a path, without --nightly or pytest arguments")
     return options
 
 
@@ -142,7 +150,9 @@ def select(suite: Suite, budget: Budget, options: argparse.Namespace) -> Selecti
         selection = Selection.of_files(shards[options.shard])
         print(f"Shard {options.shard} of {len(shards)}: {len(selection.tests)} files", flush=True)
     elif options.subject:
-        selection = Selection.of_files(suite.matching(suite.subjects()[options.subject]))
+        selection = Selection.of_files(Subjects(suite).files(options.subject))
+    elif options.changed:
+        selection = select_changed(suite, budget, options.changed)
     else:
         selection = Selection.of_files(suite.files((*STAGES, *ON_REQUEST) if options.paths else STAGES))
     for path in options.paths:
@@ -152,6 +162,21 @@ def select(suite: Suite, budget: Budget, options: argparse.Namespace) -> Selecti
         if options.paths and not any(is_below(file, path) for path in options.paths):
             del selection.tests[file]
     return selection
+
+
+def select_changed(suite: Suite, budget: Budget, base: str) -> Selection:
+    """Return the tests that the changes since a commit can break, and print the reasons."""
+    try:
+        changed = changed_files(suite.root, base)
+    except ValueError as error:
+        return Selection(errors=[f"cannot list the changes since {base}: {error}"])
+    impact = Subjects(suite).impact(changed)
+    print(f"Changed files: {len(changed)}. Subjects: {', '.join(sorted(impact.subjects)) or 'none'}.")
+    if impact.shared:
+        print(f"All subjects depend on {', '.join(impact.shared[:SHARED_FILES_SHOWN])}.")
+    minutes = sum(budget.of(file).whole_load_s for file in impact.files) / CORES / 60
+    print(f"Test files: {len(impact.files)}, about {minutes:.0f} min.", flush=True)
+    return Selection.of_files(sorted(impact.files))
 
 
 def files_by_pool(files: Sequence[str]) -> dict[Pool, list[str]]:

@@ -1,12 +1,11 @@
-"""Selects the tests of a run: the quick ones, the gate, the files outside the gate, or a subject.
+"""Selects the tests of a run: the quick ones, the gate, or the files outside the gate.
 
     tests/quick.txt      the journeys of a quick run, and the fast tests that it omits
     tests/gate.txt       the end-to-end tests that the gate adds to those journeys
     docs/guarantees.md   the tests that it cites, which also belong to the gate
-    tests/subjects.txt   the files of each subject
 
 No test module is imported. tests/system/project/test_coverage_of_runs.py compares the result with pytest's collection.
-Read next: `budget.py`.
+Read next: `budget.py`, `subjects.py`.
 """
 
 from __future__ import annotations
@@ -114,11 +113,17 @@ class Suite:
         """Return the text of a file."""
         return (self.root / file).read_text(encoding="utf-8")
 
+    def entries(self, file: str) -> Iterator[tuple[str, str]]:
+        """Yield the location and text of each line of a list, without comments."""
+        for number, line in enumerate(self.source(file).splitlines(), 1):
+            if entry := line.partition("#")[0].strip():
+                yield f"{file}:{number}", entry
+
     def quick(self, *, fast: bool = True, journeys: bool = True) -> Selection:
         """Select the fast stages and the journeys, which need only Python."""
         stages = [stage for stage in self.stages if fast and stage.pool.name == FAST.name]
         selection = Selection.of_files(self.files(stages), is_reduced=True)
-        for location, entry in self._entries("tests/quick.txt"):
+        for location, entry in self.entries("tests/quick.txt"):
             if entry.startswith("!"):
                 file, names = self._resolve(selection, location, entry)
                 selection.deselected += [f"{file}::{name}" for name in names]
@@ -131,7 +136,7 @@ class Suite:
         """Select the in-process stages, the journeys, and the tests that the guarantees cite."""
         stages = [stage for stage in self.stages if not stage.pool.is_end_to_end]
         selection = Selection.of_files(self.files(stages), is_reduced=True)
-        for location, entry in (*self._entries("tests/quick.txt"), *self._entries("tests/gate.txt")):
+        for location, entry in (*self.entries("tests/quick.txt"), *self.entries("tests/gate.txt")):
             if not entry.startswith("!"):
                 self._add(selection, location, entry)
         for name, file in CITED_TEST.findall(self.source("docs/guarantees.md")):
@@ -144,20 +149,6 @@ class Suite:
         whole = {file for file, names in self.gate().tests.items() if names is None}
         return [file for file in self.files() if file not in whole or self._is_reduced_in_gate(file)]
 
-    def subjects(self) -> dict[str, list[str]]:
-        """Return the patterns of each subject's files."""
-        patterns: dict[str, list[str]] = {}
-        for _, entry in self._entries("tests/subjects.txt"):
-            name, *globs = entry.split()
-            patterns.setdefault(name, []).extend(globs)
-        return patterns
-
-    def matching(self, patterns: Iterable[str]) -> list[str]:
-        """Return the files whose path below tests/ matches one of these patterns."""
-        files = self.files()
-        matches = {file for pattern in patterns for file in fnmatch.filter(files, f"tests/{pattern}")}
-        return [file for file in files if file in matches]
-
     def is_ordered(self, file: str) -> bool:
         """Whether a file declares that its tests depend on their order."""
         return re.search(r"^pytestmark = .*mark\.ordered", self.source(file), re.MULTILINE) is not None
@@ -168,11 +159,6 @@ class Suite:
         return any(
             REDUCED_IN_GATE.search(self.source(path)) for path in (file, conftest) if (self.root / path).exists()
         )
-
-    def _entries(self, file: str) -> Iterator[tuple[str, str]]:
-        for number, line in enumerate(self.source(file).splitlines(), 1):
-            if entry := line.partition("#")[0].strip():
-                yield f"{file}:{number}", entry
 
     def _resolve(self, selection: Selection, location: str, entry: str) -> tuple[str, list[str]]:
         path, _, pattern = entry.removeprefix("!").partition("::")

@@ -1,4 +1,4 @@
-"""The gate fits its budget, every test file has a cost and a subject, and no run splits an ordered file."""
+"""The gate fits its budget, every test file has a cost, and no run splits an ordered file."""
 
 from __future__ import annotations
 
@@ -20,12 +20,6 @@ def test_the_selections_match_existing_tests() -> None:
     journeys = SUITE.quick(fast=False)
     assert journeys.tests and not journeys.errors
     assert not SUITE.gate().errors
-
-
-def test_every_file_has_a_subject_and_every_pattern_a_file() -> None:
-    patterns = [pattern for patterns in SUITE.subjects().values() for pattern in patterns]
-    assert set(SUITE.files()) - set(SUITE.matching(patterns)) == set(), "add them to tests/subjects.txt"
-    assert [pattern for pattern in patterns if not SUITE.matching([pattern])] == []
 
 
 def test_ordered_files_run_in_one_process() -> None:

@@ -327,7 +327,7 @@ def test_the_gate_runs_its_selection_and_a_shard_runs_whole_files(stages, capfd,
     write(stages, REDUCED)
     write(stages, "def test_cited(): pass\ndef test_other(): pass\n", "system/test_it.py")
     (stages.ROOT / "docs/guarantees.md").write_text("[test_cited](../tests/system/test_it.py)")
-    (stages.ROOT / "tests/subjects.txt").write_text("pumps system/*\n")
+    (stages.ROOT / "tests/subjects.txt").write_text("pumps tests/system/*\n")
     for command, passed in (("--ci --record", 2), ("--shard 1 --record", 4), ("--subject pumps", 2)):
         assert stages.main(command.split()) == 0
         assert last_line(capfd) == f"{passed} passed, 0 failed, 0 skipped"
