@@ -335,6 +335,24 @@ def test_the_gate_runs_its_selection_and_a_shard_runs_whole_files(stages, capfd,
     assert stages.Budget(stages.Suite(stages.ROOT)).problems() == []
 
 
+def test_a_change_runs_the_tests_of_its_subject_cheapest_first(stages, capfd) -> None:
+    for name in ("pumps_costly", "pumps_quick", "valves"):
+        write(stages, f"def test_it(): open('ran', 'a').write('{name} ')\n", f"system/test_{name}.py")
+    (stages.ROOT / "tests/subjects.txt").write_text("pumps *pumps*\nvalves *valves*\n")
+    costs = "tests/system/test_pumps_costly.py\t-\t1\t50\t50\ntests/system/test_pumps_quick.py\t-\t1\t1\t1\n"
+    (stages.ROOT / "tests/costs.tsv").write_text(COSTS_HEADER + costs)
+    (stages.ROOT / ".gitignore").write_text("__pycache__\n")
+    for command in ("init", "add .", "-c user.name=test -c user.email=test@example.com commit -m base"):
+        subprocess.run(["git", *command.split()], cwd=stages.ROOT, check=True, capture_output=True)
+    assert stages.main(["--changed", "HEAD"]) == 0
+    assert last_line(capfd) == "No test is affected."
+    (stages.ROOT / "pumps.py").touch()
+    assert stages.main(["--changed", "HEAD"]) == 0
+    assert (stages.ROOT / "ran").read_text() == "pumps_quick pumps_costly "
+    assert stages.main(["--changed", "missing"]) == 1
+    assert "cannot list the changes since missing" in capfd.readouterr().out
+
+
 @pytest.mark.parametrize("command", ["--shard 0", "--shard 2", "--subject pumps", "--record", "wire --record -- -k a"])
 def test_an_invalid_selection_is_refused(stages: ModuleType, command: str) -> None:
     write(stages, "def test_a(): pass\n", "system/test_it.py")
