@@ -52,4 +52,4 @@ def test_files_for_a_linux_server_are_validated_offline(windows):
 
 @pytest.mark.parametrize("source", ["Procfile", "ecosystem.config.js", "process-compose.yaml", "supervisord.conf"])
 def test_each_format_is_imported(windows, source):
-    assert "command:" in windows.hw("import", ROOT / "tests/unit/importers/every_key" / source).stdout
+    assert "command:" in windows.hw("import", ROOT / "tests/unit/config/importers/every_key" / source).stdout

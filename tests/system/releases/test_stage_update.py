@@ -1,8 +1,9 @@
-"""A running 0.2.0 platform with stages is updated to this version and rolled back while numbered records flow."""
+"""Running platforms of 0.2.0 and 0.5.0 are updated to this version while numbered records flow through stages."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import sqlite3
 import subprocess
@@ -17,6 +18,8 @@ from headworks.streams.address import bootstrap_of
 from support import platform_versions as versions
 from support.cli import Site, site
 from support.ports import free_port
+from support.receivers import http_server
+from support.released_site import released_site
 from support.stages import values
 from support.waiting import wait_for
 
@@ -31,6 +34,11 @@ stages:
   copy: {from: numbers, to: copies}
   double: {from: copies, to: doubled, sql: "select n, 2 * n as twice from records"}
   store: {from: doubled, to: "sqlite:numbers.db?table=numbers"}
+"""
+RULE = """
+alerts:
+  to: URL
+  rules: {overflow: {topic: levels, when: level > 3}}
 """
 WRITE = """
 import itertools, pathlib, time
@@ -71,6 +79,16 @@ def replace_broker(here: Site, *command: str) -> str:
     await_records(here)
     assert stage_pids(here) == pids
     return messages
+
+
+def assert_no_record_is_lost(here: Site) -> None:
+    (here.folder / "finish").touch()
+    count = int(wait_for((here.folder / "count").read_text, "the last record"))
+    wait_for(lambda: rows(here)[-1][0] == count - 1, "the last row")
+    assert rows(here) == [(n, 2 * n) for n in range(count)]
+    for topic in ("numbers", "copies", "doubled"):
+        assert [value["n"] for value in values(bootstrap_of(str(here.home), "embedded"), topic)] == [*range(count)]
+    assert "incident" not in here.hw("status").good().out
 
 
 @pytest.mark.slow
@@ -118,10 +136,32 @@ def test_stages_update_and_roll_back_without_a_lost_or_duplicated_record(tmp_pat
         assert not any(map(worker_of, stage_pids(here)))
         wait_for(lambda: not any(b"headworks.stage.worker" in arguments(pid) for pid in process_tree(here.pid("boot"))))
 
-        (here.folder / "finish").touch()
-        count = int(wait_for((here.folder / "count").read_text, "the last record"))
-        wait_for(lambda: rows(here)[-1][0] == count - 1, "the last row")
-        assert rows(here) == [(n, 2 * n) for n in range(count)]
-        for topic in ("numbers", "copies", "doubled"):
-            assert [value["n"] for value in values(bootstrap_of(str(here.home), "embedded"), topic)] == [*range(count)]
-        assert "incident" not in here.hw("status").good().out
+        assert_no_record_is_lost(here)
+
+
+@pytest.mark.parametrize("method", ["wheel", "in place"])
+def test_a_platform_from_before_the_modules_moved_is_updated(tmp_path: Path, method: str) -> None:
+    """After an update in place, the old processes find only the new files until the platform switches."""
+    versions.present(tmp_path / "present")
+    with released_site("0.5.0", "508334bc", tmp_path) as here, http_server() as hook:
+        (here.folder / "write.py").write_text(WRITE)
+        here.write(UNITS.replace("numbers: {}", "numbers: {}, levels: {}") + RULE.replace("URL", hook.url))
+        here.hw("up", str(here.folder), "--wait").good()
+        await_records(here)
+
+        if method == "wheel":
+            wheel = versions.build(tmp_path / "present", "0.5.99", tmp_path)
+            replace_broker(here, "self-update", str(wheel), "--healthy-for", "0")
+        else:
+            (package,) = tmp_path.glob("environment/lib/*/site-packages/headworks")
+            shutil.rmtree(package)
+            shutil.copytree(tmp_path / "present/src/headworks", package)
+            here.hw("topic", "produce", "levels", '{"level": 4}', "--key", "before").good()
+            wait_for(hook.alerts, "the first alert of the old system process")
+            replace_broker(here, "self-update", "--installed")
+
+        here.hw("topic", "produce", "levels", '{"level": 4}', "--key", "after").good()
+        wait_for(lambda: any("after" in about for _, about in hook.alerts()), "an alert of the old rule")
+        here.hw("restart", *STAGES).good()
+        await_records(here)
+        assert_no_record_is_lost(here)

@@ -28,7 +28,7 @@ def test_a_path_contains_the_name_of_its_handler_module() -> None:
     """So `GET /v1/units` is found in `units.py`, and `GET /v1/self/values` in `values.py`."""
     modules = {endpoint.path: endpoint.handler.__module__.rpartition(".")[2] for endpoint in endpoints()}
     resources = {"shared_data": "shared", "assignments": "shares", "build_logs": "build-log"}  # spelled differently
-    resources["dead_letters"] = "dead-letters"
+    resources |= {"dead_letters": "dead-letters", "unit_reports": "reports", "rule_reports": "alarms"}
     modules = {path: resources.get(module, module) for path, module in modules.items()}
     elsewhere = {path: module for path, module in modules.items() if module not in re.split("[/.]", path)}
     assert elsewhere == {"/livez": "health", "/readyz": "health"}

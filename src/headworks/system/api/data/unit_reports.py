@@ -16,7 +16,7 @@ from headworks.system.unit_data.unit_reports import Reports, read, reported
 
 @endpoint("GET", "/v1/reports/{name:path}", role="admin")
 async def reports(context: ApiContext, http: Http) -> Reports:
-    """List an instance's reports."""
+    """List the reports that an instance has made about itself, which are unrelated to `reports:`."""
     matches = names.resolve(http.path_params["name"], context.controller.state.instances)
     if len(matches) > 1:
         raise Refused(
