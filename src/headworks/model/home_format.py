@@ -21,8 +21,9 @@ if TYPE_CHECKING:
     from headworks.model.specs import PlatformSpec, UnitSpec
     from headworks.model.state import State
 
-# The highest format that each version reads, including the next version
-FORMATS = {"0.1.0": 3, "0.2.0": 4, "0.3.0": 5, "0.4.0": 6, "0.5.0": 7}
+# The highest format that each version reads. The next version keeps that of the latest release until it adds a setting
+# that older versions must not ignore.
+FORMATS = {"0.1.0": 3, "0.2.0": 4, "0.3.0": 5, "0.4.0": 6, "0.5.0": 7, "0.6.0": 7}
 FORMAT = FORMATS["0.1.0"]
 LATEST_FORMAT = max(FORMATS.values())
 CHUNKED_FORMAT = 2  # the first format with chunked entries of any size

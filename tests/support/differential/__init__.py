@@ -11,6 +11,6 @@ The tests are `test_released_results.py` and `test_released_plant.py`.
 After a release, add its commit to `RELEASES`.
 """
 
-RELEASES = {"0.1.0": "4fed950a", "0.2.0": "bd649225", "0.3.0": "d0bffccb", "0.4.0": "c3be34bd"}
-NEXT = "0.5.0"
+RELEASES = {"0.1.0": "4fed950a", "0.2.0": "bd649225", "0.3.0": "d0bffccb", "0.4.0": "c3be34bd", "0.5.0": "508334bc"}
+NEXT = "0.6.0"
 VERSIONS = [*RELEASES, NEXT]

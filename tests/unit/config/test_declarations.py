@@ -5,6 +5,7 @@ See "A configuration key" in docs/contributors/making-changes.md.
 
 from __future__ import annotations
 
+import inspect
 import re
 from collections.abc import Iterable
 from itertools import pairwise
@@ -14,18 +15,21 @@ import msgspec
 import pytest
 
 from headworks import __version__
+from headworks.config import required_format
 from headworks.config.schema.field_lookup import nested_keys
 from headworks.config.schema.history import Added, StoredIn, history_of
 from headworks.config.schema.platform import Application, Platform
 from headworks.config.schema.section import Section
+from headworks.connector_api.declaration import Option
+from headworks.connector_api.registry import SOURCES, TARGETS
 from headworks.model.codec import AppliedConfig
 from headworks.model.compatibility import PREVIEW, Since, spec_fields, version_key
 from headworks.model.home_format import FORMATS
 from headworks.model.specs import Logs, PlatformSpec, UnitSpec
-from support import offer
+from support import differential, offer
 from support.spec_fields import Chain, field_paths
 
-RELEASES = {PREVIEW: "423e72b", "0.1.0": "4fed950a", "0.2.0": "bd649225", "0.3.0": "d0bffccb", "0.4.0": "c3be34bd"}
+RELEASES = {PREVIEW: "423e72b", **differential.RELEASES}
 NEXT = max(FORMATS, key=version_key)
 UNMARKED_KEYS = "0.2.0"  # keys up to this version have no annotation
 FILES = {"platform.yaml": Platform, "app.yaml": Application}
@@ -133,8 +137,25 @@ def test_platform_settings_are_stored_with_the_same_defaults() -> None:
 def test_every_version_is_pinned_or_the_next() -> None:
     assert set(RELEASES.values()) == {path.name for path in offer.OLDER.iterdir()}
     assert [PREVIEW, *FORMATS] == [*RELEASES, NEXT]
-    assert list(FORMATS.values()) == sorted(set(FORMATS.values()))
+    assert NEXT == differential.NEXT
     assert __version__ in FORMATS
+
+
+def versions_with_binding_settings() -> set[str]:
+    """The versions that added a setting that older ones must not ignore."""
+    fields = [spec_fields(struct).get(name) for _, (*_, (struct, name)) in field_paths()]
+    versions = {field.since.version for field in fields if field and field.since and not field.since.ignorable}
+    versions |= {added.version for field in fields if field for added in field.new_values}
+    for connector in (*SOURCES.values(), *TARGETS.values()):
+        versions.add(connector.scheme.since)
+        versions |= {option.since for option in connector.options.values() if isinstance(option, Option)}
+    return versions | set(re.findall(r'"(\d+\.\d+\.\d+)"', inspect.getsource(required_format)))
+
+
+def test_a_version_has_a_new_format_exactly_if_older_ones_must_refuse_a_setting() -> None:
+    binding = versions_with_binding_settings()
+    for previous, version in pairwise(FORMATS):
+        assert FORMATS[version] == FORMATS[previous] + (version in binding), f"update FORMATS[{version!r}]"
 
 
 class FaultyLogs(Logs, frozen=True):
