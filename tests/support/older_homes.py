@@ -3,9 +3,12 @@
 import json
 import tarfile
 from pathlib import Path
+from typing import Any
 
+from headworks.streams.address import read
 from support.cli import Site
 from support.ports import free_port
+from support.waiting import wait_for
 
 HOMES = Path(__file__).parent / "homes"
 
@@ -22,3 +25,20 @@ def use_free_port(home: Path) -> None:
     for file in (home / "runtime/broker").rglob("broker.json"):
         about = json.loads(file.read_text())
         file.write_text(json.dumps(about | {"port": port, "own_port": port}))
+
+
+def assert_kept(old: Any, new: Any) -> None:
+    """Objects may gain fields. A state such as `active` depends on the clock, and is not compared."""
+    if isinstance(old, dict):
+        for name in old.keys() - {"state"}:
+            assert_kept(old[name], new[name])
+    elif isinstance(old, list):
+        assert len(old) == len(new), new
+        for pair in zip(old, new, strict=True):
+            assert_kept(*pair)
+    else:
+        assert (old, type(old)) == (new, type(new))
+
+
+def broker(here: Site) -> str:
+    return str(wait_for(lambda: read(here.home), "the broker's address"))

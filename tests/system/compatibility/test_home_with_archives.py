@@ -23,13 +23,12 @@ from headworks.client import Client
 from headworks.config.required_format import required_format
 from headworks.model.digests import config_digest
 from headworks.model.specs import PlatformSpec
-from headworks.streams.address import read
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.cli import Site, site
 from support.console import Console
 from support.modbus import modbus_server
-from support.older_homes import HOMES, unpack, use_free_port
+from support.older_homes import HOMES, assert_kept, broker, unpack, use_free_port
 from support.platform import Platform
 from support.ports import free_port
 from support.stages import values
@@ -119,23 +118,6 @@ def check_continuation(here: Site) -> None:
         return [row for row in here.hw("query", sql, "--json").good().json["rows"] if row["records"] >= 11]
 
     assert wait_for(totals, "the archive to catch up") == [{"records": 11, "kwh": (20 + 1000 - 900) + (175 - 100)}]
-
-
-def assert_kept(old: Any, new: Any) -> None:
-    """Objects may gain fields. A state such as `active` depends on the clock, and is not compared."""
-    if isinstance(old, dict):
-        for name in old.keys() - {"state"}:
-            assert_kept(old[name], new[name])
-    elif isinstance(old, list):
-        assert len(old) == len(new), new
-        for pair in zip(old, new, strict=True):
-            assert_kept(*pair)
-    else:
-        assert (old, type(old)) == (new, type(new))
-
-
-def broker(here: Site) -> str:
-    return str(wait_for(lambda: read(here.home), "the broker's address"))
 
 
 def good_polls(here: Site) -> list[dict[str, Any]]:
