@@ -158,6 +158,7 @@ nav:
       - reference/third-party.md
   - Upgrading:
       - CHANGELOG.md
+      - upgrading/0.6.0.md
       - upgrading/0.5.0.md
       - upgrading/0.4.0.md
       - upgrading/0.3.0.md

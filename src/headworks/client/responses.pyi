@@ -255,6 +255,7 @@ class Condition(TypedDict):
     occurrence: Occurrence | None
     items: list[int]
     period: list[float] | None
+    has_summary: bool
 
 class Config(TypedDict):
     digest: str

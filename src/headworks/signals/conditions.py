@@ -6,7 +6,7 @@ which then names the devices. Beyond `LISTED_MAX`, the failures of a stage form 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -35,11 +35,8 @@ def device_conditions(table: DeviceTable, alerts: Mapping[str, Alert]) -> Iterat
         if table.outage(name):
             continue
         failures = sorted((*_gateways(name, stage, alerts), *_devices(name, stage, alerts)), key=rank)
-        yield from failures[:LISTED_MAX]
-        if others := failures[LISTED_MAX:]:
-            id = other_devices_id(name)
-            yield _condition(name, id, f"further devices of {name} have failed, currently {len(others):,}")
-            yield from (replace(condition, group=id) for condition in others[:GROUPED_MAX])
+        has_summary = stage.status.is_list and stage.settings.has_summary_alert
+        yield from (replace(condition, has_summary=has_summary) for condition in _with_flood(name, failures))
 
 
 def with_devices(table: DeviceTable, conditions: Iterable[Condition]) -> Iterator[Condition]:
@@ -70,6 +67,14 @@ def device_resolution(table: DeviceTable, state: State, id: str, text: str) -> s
     if key and (key in stage.status.faults or key in stage.overdue):
         return ""
     return f"resolved: {text or id}"
+
+
+def _with_flood(name: str, failures: Sequence[Condition]) -> Iterator[Condition]:
+    yield from failures[:LISTED_MAX]
+    if others := failures[LISTED_MAX:]:
+        id = other_devices_id(name)
+        yield _condition(name, id, f"further devices of {name} have failed, currently {len(others):,}")
+        yield from (replace(condition, group=id) for condition in others[:GROUPED_MAX])
 
 
 def _gateways(name: str, stage: StageDevices, alerts: Mapping[str, Alert]) -> Iterator[Condition]:

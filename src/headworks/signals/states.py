@@ -59,6 +59,7 @@ class StageSettings(NamedTuple):
     interval_s: float = 0.0  # see `StageSpec.device_interval_s`
     alerts_by_learned_interval: bool = False
     silence_rules: Sequence[RuleSpec] = ()
+    has_summary_alert: bool = False  # if it reads a list; see `core/alarms/summary_alerts.py`
 
 
 class StageDevices:

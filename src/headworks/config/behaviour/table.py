@@ -356,5 +356,12 @@ CHANGES = {  # by the release that made them
             before="`hw plan` and `hw deploy --plan` only warn if the plan cannot be applied.",
         ),
     ),
+    "0.6.0": (
+        BehaviourChange(
+            "device alerts",
+            "in version 1, the failed devices of a list also produce the events of `stage-warning:UNIT`.",
+            units(lambda unit: affected.reads_devices(unit) and unit.stage and unit.stage.edition == 1),
+        ),
+    ),
 }
 EDITION_CHANGES = tuple(change for changes in CHANGES.values() for change in changes if change.edition > 1)

@@ -46,6 +46,7 @@ class FloodEntry(Struct, frozen=True):
     labels: Labels = {}
     devices: DeviceGroup | None = None
     occurrence: Occurrence | None = None
+    has_summary: bool = False
 
 
 class AlertExchange(Struct, frozen=True):
@@ -163,6 +164,7 @@ def flood_of(exchange: AlertExchange, node: str) -> list[Problem]:
             labels=problem.labels,
             devices=problem.devices,
             occurrence=problem.occurrence,
+            has_summary=problem.has_summary,
         )
         for problem in exchange.flood
     ]

@@ -81,7 +81,7 @@ def _text(episode: Episode) -> str:
 def episodes_of(events: Iterable[HistoryEvent], node: str = "") -> list[Episode]:
     """The history of version 0.4.0, newest first, from events that are oldest first. Each alert is one episode."""
     episodes = dict[str, Episode]()
-    for event in filter(lambda event: has_episodes(event.about), events):
+    for event in filter(lambda event: has_episodes(event.about) and not event.data.get("summary"), events):
         data = event.data
         since_at = data.get("since", event.at)
         id = episode_id(node, event.about, since_at)

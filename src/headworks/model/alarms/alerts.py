@@ -46,6 +46,7 @@ class Problem(msgspec.Struct, frozen=True):
     occurrence: Occurrence | None = None
     items: tuple[int, ...] = ()  # see `Condition.items`
     period: tuple[float, float] | None = None  # see `Condition.period`
+    has_summary: bool = False  # see `Condition.has_summary`
 
 
 class AlertChange(msgspec.Struct, frozen=True):
@@ -72,6 +73,7 @@ class Alert(msgspec.Struct, frozen=True):
     is_quiet: bool = False  # silenced or grouped ever since it was raised, so there was no event `AlertRaised`
     is_untold: bool = False  # a new violation awaits its message
     is_recurrence: bool = False  # the message at `told_at` reports a new violation
+    summary_since_at: float = 0.0  # the start of its summary, which an earlier member may have begun
 
     def is_acknowledged(self, problem: Problem) -> bool:
         """Whether an acknowledgement covers the problem as it is now."""

@@ -18,7 +18,7 @@ from headworks.errors import Refused
 from headworks.model.alarms.alerts import Problem
 from headworks.model.alarms.rules import split_alarm_id
 from headworks.model.label_selectors import device_selectors, fits_labels
-from headworks.model.signals.devices import split_device_id
+from headworks.model.signals.devices import split_device_id, summary_id_of
 from headworks.names import on_node, short, split_node, unit_of
 
 PATTERN_CHARS_MAX = 2500  # the longest percent-encoded ID
@@ -110,7 +110,7 @@ def alert_names(id: str, local_node: str = "") -> set[str]:
     if rule:
         names = {subject, unquote(subject), key or subject}
     elif stage:  # the summary's ID keeps selecting all failed devices of a list
-        names = {subject, unquote(subject), device or subject, stage, short(stage), f"stage-warning:{stage}"}
+        names = {subject, unquote(subject), device or subject, stage, short(stage), summary_id_of(subject)}
     else:
         units = [unit_of(part) for part in subject.split(":") if "/" in part and not part.startswith("/")]
         names = {subject, *units, *map(short, units)}
