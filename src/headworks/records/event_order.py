@@ -2,6 +2,8 @@
 
 Records are ordered by their timestamps. A source that knows the true order, as an OPC UA subscription does, adds
 `ORDER_HEADER` to a record whose timestamp would misplace it. Stages pass the header on, and a replay keeps it.
+
+`IMPORTED_HEADER` marks the rows of a file, whose timestamps say nothing about the clock of their device.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from headworks.model.signals.device_values import UNSET_BEFORE_MS
 from headworks.streams.log.record_batch import Record
 
 ORDER_HEADER = "hw-order-time"  # in milliseconds since the epoch
+IMPORTED_HEADER = "hw-imported"
 CLOCK_AHEAD_MS_MAX = 60_000
 _DAY_MS = 86_400_000
 _DIGITS_MAX = 18
@@ -23,6 +26,11 @@ def order_ms(record: Record) -> int:
         if name == ORDER_HEADER and value and value.isdigit() and len(value) <= _DIGITS_MAX:
             return int(value)
     return record.timestamp_ms
+
+
+def is_imported(record: Record) -> bool:
+    """Whether a record was imported from a file, here or upstream."""
+    return any(name == IMPORTED_HEADER for name, _ in record.headers)
 
 
 def is_late(time_ms: int, newest_ms: int) -> bool:

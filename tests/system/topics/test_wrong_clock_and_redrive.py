@@ -1,7 +1,8 @@
-"""A device with a slow clock raises its alarm, and a redrive of its records adds no rows to their history."""
+"""A device with a slow clock raises its alarm, but old records raise none. A redrive adds no rows to the history."""
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime, timedelta
 
 from asyncua import ua
@@ -44,3 +45,39 @@ def test_a_slow_clock_raises_the_alarm_and_a_redrive_adds_no_rows() -> None:
 
         write(0, timedelta())
         wait_for(lambda: "plc warns" not in status(), "the end of the warning")
+
+
+TANKS = """
+topics: {raw: {}, levels: {}}
+stages:
+  timed: {from: raw, to: levels, fields: {time: ts, level: level}}
+alerts:
+  after: 0s
+  rules:
+    high: {topic: levels, when: level > 3}
+"""
+
+
+def test_an_import_and_a_delayed_sample_raise_no_alarm_but_a_clock_that_was_set_back_does() -> None:
+    def stamp(**ago: float) -> str:
+        return (datetime.now(UTC) - timedelta(**ago)).isoformat()
+
+    def send(key: str, level: int, **ago: float) -> None:
+        here.hw("topic", "produce", "raw", "-k", key, json.dumps({"ts": stamp(**ago), "level": level})).good()
+
+    def alarms() -> list[str]:
+        return [alert["key"] for alert in here.hw("alert", "ls", "--json").good().json["alerts"] if alert["rule"]]
+
+    with site() as here:
+        here.up(TANKS)
+        send("delayed", 1, minutes=15)
+        for key in ("direct", "staged", "delayed", "set-back"):
+            send(key, 1)
+        wait_for(lambda: "set-back" in here.hw("topic", "tail", "levels", "--json").out, "the current levels")
+        (rows := here.folder / "old.csv").write_text(f"ts,level\n{stamp(days=2)},4\n")
+        here.hw("topic", "produce", "levels", "-k", "direct", "--csv", str(rows), "--field", "time=ts").good()
+        here.hw("topic", "produce", "raw", "-k", "staged", "--csv", str(rows)).good()
+        send("delayed", 4, minutes=4)
+        send("set-back", 4, minutes=10)  # last, so any other alarm would be due before it
+        assert wait_for(alarms, "the alarm", timeout_s=120) == ["set-back"]
+        assert here.hw("topic", "tail", "levels", "--json").out.count("hw-imported") == 2

@@ -142,6 +142,7 @@ CASES = [
     ("a missing secret", f"app: a\n{SECRET_USER}", SECRET_USER),
     ("a label is quoted", stage(LABELLED % "${label:high}"), stage(LABELLED % "3")),
     ("cannot be applied", service(), None),  # it affects every file
+    ("an import of old rows", rule("when: a > 1"), rule("silent_for: 1m")),
     ("also produce the events", stage(LISTED), f"version: 2\n{stage(LISTED)}"),
 ]
 ROWS = [change for changes in CHANGES.values() for change in changes]

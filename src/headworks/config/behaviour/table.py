@@ -362,6 +362,11 @@ CHANGES = {  # by the release that made them
             "in version 1, the failed devices of a list also produce the events of `stage-warning:UNIT`.",
             units(lambda unit: affected.reads_devices(unit) and unit.stage and unit.stage.edition == 1),
         ),
+        BehaviourChange(
+            "late records",
+            "an import of old rows raises no alarm, and one late record raises none until its device is overdue.",
+            units(affected.has_threshold),
+        ),
     ),
 }
 EDITION_CHANGES = tuple(change for changes in CHANGES.values() for change in changes if change.edition > 1)

@@ -29,6 +29,7 @@ from headworks.operations.applied_spec import applied_spec
 from headworks.operations.listener import Reporter
 from headworks.operations.topics.records import parse_headers, writable_topic
 from headworks.records.conversion import ReadRecords
+from headworks.records.event_order import IMPORTED_HEADER
 from headworks.records.typed_records import encode_exact
 from headworks.stage.transforms.fields import Interpreter
 from headworks.streams.client import dead_letters
@@ -159,6 +160,7 @@ def import_csv(
     spec, source = writable_topic(cluster, name, topics_info), choice["csv_file"]
     key = None if choice["key"] is None else choice["key"].encode("utf-8", "surrogateescape")
     headers = dead_letters.with_provenance(Record(key, b"", parse_headers(choice["headers"])), "hw", spec).headers
+    headers += ((IMPORTED_HEADER, b"csv"),)
     zone = parse_zone(applied_spec(client).zone) if options.fields else UTC
 
     def completed(row: Record) -> Record:

@@ -39,7 +39,7 @@ from headworks.model.alarms.rules import (
 )
 from headworks.model.scheduling.predicate import parse
 from headworks.model.stage.record_counts import Outcome, RecordCounts
-from headworks.records.event_order import is_late, order_ms
+from headworks.records.event_order import is_imported, is_late, order_ms
 from headworks.records.record_fields import RecordFields
 from headworks.records.truncation import is_marker
 from headworks.stage.alarms.alarm_text import (
@@ -52,6 +52,7 @@ from headworks.stage.alarms.alarm_text import (
     with_subject,
 )
 from headworks.stage.alarms.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
+from headworks.stage.alarms.key_intervals import GAP_MS_MIN, KeyInterval
 from headworks.stage.alarms.key_patterns import KeyPatterns
 from headworks.stage.alarms.labelled_keys import LabelledKeys
 from headworks.stage.alarms.late_runs import GRACE_S, HeldVerdict, LateRun
@@ -195,7 +196,9 @@ class AlertRule:
         self._saved_at = self.timers.now
         self.timers.has_matched |= self.has_subjects()  # version 0.3.0 did not store it
         stored = self.store.entries.get(_TIMES)
-        self._newest_ms = msgspec.msgpack.decode(stored, type=NewestTimes).by_key if stored else {}
+        times = msgspec.msgpack.decode(stored, type=NewestTimes) if stored else NewestTimes()
+        self._newest_ms = times.by_key
+        self._intervals = {key: item for key, item in zip(times.by_key, times.intervals, strict=False) if item}
         self._times_due_at = 0.0
         self.is_current = False  # whether records are applied as they arrive, and not from a backlog
         self._key_matches.clear()
@@ -223,6 +226,7 @@ class AlertRule:
             record = records[number]
             if is_marker(record):
                 self._newest_ms.clear()
+                self._intervals.clear()
                 subjects = [key for key in self.store.entries if key.startswith(_KEY)]
                 transitions += [item for key in subjects for item in self._forget(key)]
                 continue
@@ -327,7 +331,15 @@ class AlertRule:
             is_timed[number] = False
         if 1 in is_timed:
             short_keys = compress(verdicts.subjects.short_keys, is_timed)
-            self._newest_ms.update(zip(short_keys, compress(times_ms, is_timed), strict=True))
+            self._note_times(zip(short_keys, compress(times_ms, is_timed), strict=True))
+
+    def _note_times(self, times: Iterable[tuple[bytes, int]]) -> None:
+        """Note the timestamps of current records, by shortened key."""
+        newest_ms, intervals = self._newest_ms, self._intervals
+        for key, time_ms in times:
+            if (gap_ms := time_ms - newest_ms.get(key, time_ms)) > GAP_MS_MIN:
+                intervals[key] = intervals.get(key, KeyInterval()).after_gap(gap_ms // 1000, self.timers.now)
+            newest_ms[key] = time_ms
 
     def _matches_key(self, record: Record) -> bool:
         key, pattern, timers = (record.key or b"").decode(errors="replace"), self._spec.key, self.timers
@@ -370,6 +382,10 @@ class AlertRule:
         elif verdict.violates:
             _, causes = self._measurements.decide(record, verdict, ())
         has_verdict = verdict.violates is not None or verdict.recovers is not None
+        if has_verdict and subject is not None and subject.late and self._confirms_late(key, subject.late, record):
+            held = self._follow_clock(key, subject, subject.late, self.timers.now)
+            result = self._apply_evaluated(key, record, verdict)
+            return held + result if isinstance(result, list) else held
         if has_verdict and not self._advance_time(key, subject, order_ms(record)):
             self._hold_late(key, subject or KeySubject(self.timers.now), record, verdict)
             return "late"
@@ -384,13 +400,13 @@ class AlertRule:
 
     def _advance_time(self, key: bytes, subject: KeySubject | None, time_ms: int) -> bool:
         """Make a timestamp the newest of its key. Returns false if it is late."""
-        times, short_key = self._newest_ms, shortened(key)
-        newest_ms = times.get(short_key, 0)
+        short_key = shortened(key)
+        newest_ms = self._newest_ms.get(short_key, 0)
         if is_late(time_ms, newest_ms) or (subject is not None and is_late(time_ms, subject.since_ms)):
             self._late_keys.observe(key[1:], is_late=True)
             return False
         self._late_keys.observe(key[1:], is_late=False)
-        times[short_key] = time_ms
+        self._note_times([(short_key, time_ms)])
         if subject is not None:
             subject.late = None
             if time_ms < subject.since_ms:
@@ -399,14 +415,13 @@ class AlertRule:
         return True
 
     def _hold_late(self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict) -> None:
-        """Keep the verdict of a late record, unless it was redriven or had arrived before the newest was stamped."""
+        """Keep the verdict of a late record, unless it is known to be old."""
         now, time_ms, arrival_ms = self.timers.now, order_ms(record), arrival_ms_of(record)
         newest_ms = max(self._newest_ms.get(shortened(key), 0), subject.since_ms)
-        if has_redriven([record]) or (arrival_ms is not None and arrival_ms < newest_ms - AHEAD_S_MAX * 1000):
+        has_arrived_before = arrival_ms is not None and arrival_ms < newest_ms - AHEAD_S_MAX * 1000
+        if has_arrived_before or _is_resent(record):
             return
-        if subject.late is None or not subject.late.is_continued_by(now, time_ms):
-            subject.late = LateRun(now, time_ms, now, time_ms, [])
-        subject.late.last_at, subject.late.last_ms = now, time_ms
+        subject.late = LateRun.with_record(subject.late, now, time_ms)
         if subject.late.is_new(verdict):
             sample, violation = self._onset(key, record) if verdict.violates else ("", None)
             subject.late.add(HeldVerdict(now, *verdict, sample, violation))
@@ -414,10 +429,21 @@ class AlertRule:
         self._put(key, subject)
 
     def _check_late(self, key: bytes, subject: KeySubject, run: LateRun, now: float) -> list[Record]:
+        next_due_at = self._intervals.get(shortened(key), KeyInterval()).due_at
+        if run.is_due(now, next_due_at, is_firing=subject.is_firing):
+            return self._follow_clock(key, subject, run, now)
+        is_in_grace = self.timers.now - run.began_at < GRACE_S
+        has_unsaved_wait = now < next_due_at and self.timers.now - self._saved_at >= GRACE_S
+        self._save_timers(is_urgent=is_in_grace or has_unsaved_wait)  # or a restart would prolong the wait
+        return []
+
+    def _confirms_late(self, key: bytes, run: LateRun, record: Record) -> bool:
+        time_ms, newest_ms = order_ms(record), self._newest_ms.get(shortened(key), 0)
+        is_current = not (is_late(time_ms, newest_ms) or _is_resent(record))
+        return is_current and run.is_confirmed_by(self.timers.now, time_ms, newest_ms)
+
+    def _follow_clock(self, key: bytes, subject: KeySubject, run: LateRun, now: float) -> list[Record]:
         """Follow a clock that was set back. The held verdicts are timed by the rule's clock."""
-        if not run.is_due(now, is_firing=subject.is_firing):
-            self._save_timers(is_urgent=self.timers.now - run.began_at < GRACE_S)  # or a restart would prolong the wait
-            return []
         transitions = list[Record]()
         for change in run.changes:
             held_ms = 0 if subject.since_at is None else round((change.at - subject.since_at) * 1000)
@@ -427,6 +453,8 @@ class AlertRule:
                 subject.raised_by = subject.causes = ()
                 subject.pending = replace(change.violation or Violation(), since_at=wall_at, peak_at=wall_at)
             transitions += self._apply_verdict(key, subject, change.verdict, held_ms, wall_at)
+        if subject.since_at is not None and now - subject.since_at >= self._spec.for_s:
+            transitions.append(self._toggle(key, subject, time.time()))
         self._clocks_set_back.add(key[1:], run.last_ms, self.timers.now - run.last_at)
         self._late_keys.observe(key[1:], is_late=False)
         self._newest_ms[shortened(key)], self._times_due_at = run.last_ms, 0.0
@@ -437,6 +465,7 @@ class AlertRule:
     def _limit_times(self) -> None:
         if len(self._newest_ms) > 2 * TIMED_KEYS_MAX:
             self._newest_ms = self._most_recent_times()
+            self._intervals = {key: item for key, item in self._intervals.items() if key in self._newest_ms}
 
     def _most_recent_times(self) -> dict[bytes, int]:
         if len(self._newest_ms) <= TIMED_KEYS_MAX:
@@ -446,7 +475,9 @@ class AlertRule:
     def _save_times(self) -> None:
         """Storing them with every batch would multiply the writes of a rule whose keys are all healthy."""
         if self.timers.now >= self._times_due_at and (self._newest_ms or _TIMES in self.store.entries):
-            self.store.put(_TIMES, _encode(NewestTimes(by_key=self._most_recent_times())))
+            times = self._most_recent_times()
+            intervals = list(map(self._intervals.get, times)) if self._intervals else []
+            self.store.put(_TIMES, _encode(NewestTimes(by_key=times, intervals=intervals)))
             self._times_due_at = self.timers.now + max(TIMES_SAVE_S_MIN, len(self._newest_ms) / TIMES_SAVED_PER_S)
 
     def _apply_current(self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict) -> list[Record]:
@@ -581,6 +612,7 @@ class AlertRule:
         self.store.put(key, None)
         self._listed_at.pop(key, None)
         self._newest_ms.pop(shortened(key), None)
+        self._intervals.pop(shortened(key), None)
         self._undecided.forget(key)
         if stored and (subject := _decode(stored)).is_firing:
             return [self._toggle(key, subject, time.time(), outcome=outcome)]
@@ -665,6 +697,11 @@ class AlertRule:
             matching = "matching " * bool(spec.key or spec.where)
             return f"{self._topic} has had no {matching}records for {span(spec.silent_s)}"
         return f"{name or 'a sender without a key'} has sent nothing for {span(spec.silent_s)}"
+
+
+def _is_resent(record: Record) -> bool:
+    """Whether an operator has sent a record, so that it is no evidence about its device's clock."""
+    return has_redriven([record]) or is_imported(record)
 
 
 def _cleared(mask: bytes, indexes: set[int]) -> bytes:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import msgspec
 
 from headworks.model.alarms.rules import Violation
+from headworks.stage.alarms.key_intervals import KeyInterval
 from headworks.stage.alarms.late_runs import LateRun
 
 
@@ -37,6 +38,7 @@ class NewestTimes(Subject, array_like=True, gc=False):
     """The newest timestamp of each key, healthy ones included. Version 0.3.0 reads this entry as an idle subject."""
 
     by_key: dict[bytes, int] = {}
+    intervals: list[KeyInterval | None] = []  # in the order of `by_key`; empty if no key has one
 
 
 class Timers(msgspec.Struct, array_like=True):

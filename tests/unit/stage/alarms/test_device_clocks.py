@@ -11,8 +11,9 @@ import pytest
 
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.stage.specs import StageSpec, StateSpec
-from headworks.records.event_order import ORDER_HEADER
+from headworks.records.event_order import IMPORTED_HEADER, ORDER_HEADER
 from headworks.stage.alarms.alert_rule import AlertRule
+from headworks.stage.alarms.key_intervals import IRREGULAR_S_MAX
 from headworks.stage.alarms.late_runs import CHANGES_MAX, GRACE_S
 from headworks.stage.alarms.subjects import Subject
 from headworks.stage.assemble import transform_of
@@ -34,14 +35,21 @@ class Device:
         self.collector, self.spec = collector, RuleSpec("rule", when="c > 90", **settings)
         self.rule, self.states = AlertRule(self.spec, "readings"), []
 
-    def collect(self, value, clock):
-        message = Record(b"pump", json.dumps({"c": value, "ts": clock}).encode(), (), int(self.now * 1000))
+    def collect(self, value, clock, headers=()):
+        message = Record(b"pump", json.dumps({"c": value, "ts": clock}).encode(), headers, int(self.now * 1000))
         return self.collector.apply("raw", 0, [message]).records
 
     def send(self, value, offset_s=0):
         records = self.collect(value, self.now + offset_s)
         self.deliver(records)
         return records
+
+    def report(self, *gaps_s):
+        """Send healthy readings with these gaps."""
+        self.send(20)
+        for gap_s in gaps_s:
+            self.wait(gap_s)
+            self.send(20)
 
     def deliver(self, records):
         self._note(self.rule.apply("readings", 0, records).records)
@@ -154,6 +162,107 @@ def test_a_delayed_sample_between_current_ones_does_not_fire(device, for_s, inte
         pump.send(20)
     assert (pump.states, pump.rule.warning) == ([], "")
     assert not pump.rule.has_subjects()
+
+
+@pytest.mark.parametrize(
+    ("gaps_s", "interval_s"),
+    [([60], 60), ([600], 600), ([3600, 3620], 3600), ([3600, 7200], 3600), ([7200, 3600], 3600), ([300, 40], 260)],
+)
+def test_one_late_record_of_a_device_that_keeps_its_interval_does_not_fire(device, gaps_s, interval_s):
+    pump = device()
+    pump.report(*gaps_s)
+    pump.wait(5)
+    pump.send(95, -240)
+    pump.wait(20)
+    pump.restart()
+    pump.wait(interval_s - 25)
+    pump.send(20)
+    pump.wait(2 * interval_s)
+    assert (pump.states, pump.rule.warning) == ([], "")
+
+
+def test_a_batch_teaches_the_interval(device):
+    pump = device()
+    pump.deliver([record for age_s in (180, 120, 60, 0) for record in pump.collect(20, pump.now - age_s)])
+    pump.send(95, -240)
+    pump.wait(60)
+    assert pump.states == []
+    pump.wait(GRACE)
+    assert pump.states == ["firing"]
+
+
+@pytest.mark.parametrize(
+    ("gaps_s", "silent_s", "limit_s"),
+    [
+        ([3600, 3600], 3600, 75),  # in place of a periodic record
+        ([3600, 3600], 3000, 675),  # between two, which then cease
+        ([5000, 7000], 0, 1.02 * IRREGULAR_S_MAX),  # it reports only changes
+        ([600] + [10] * 70, 0, GRACE),  # an outage does not slow it down for long
+    ],
+)
+def test_a_device_that_reports_rarely_fires_after_its_clock_was_set_back(device, gaps_s, silent_s, limit_s):
+    pump = device()
+    pump.report(*gaps_s)
+    pump.wait(silent_s)
+    pump.send(95, -86400)
+    pump.wait(int(limit_s) + 1)
+    assert pump.states == ["firing"] and "behind" in pump.rule.warning
+
+
+def test_a_series_of_late_records_does_not_wait_for_the_interval(device):
+    pump = device()
+    pump.report(600, 600)
+    for _ in range(4):
+        pump.wait(10)
+        pump.send(95, -3600)
+    pump.wait(1)
+    assert pump.states == ["firing"]
+
+
+@pytest.mark.parametrize(("for_s", "states"), [(0, ["firing", "resolved"]), (60, ["firing", "resolved"]), (500, [])])
+def test_a_violation_is_kept_if_its_slow_clock_catches_up_within_the_interval(device, for_s, states):
+    pump = device(for_s=for_s)
+    pump.report(600, 600)
+    pump.wait(180)
+    pump.send(95, -300)
+    pump.wait(420)
+    pump.send(20, -300)
+    assert (pump.states, pump.rule.warning) == (states, "the clock of 'pump' is 5 min behind")
+
+
+@pytest.mark.parametrize(("old", "current"), [(95, 20), (20, 95)])
+def test_imported_rows_change_no_alarm(device, old, current):
+    pump = device()
+    pump.send(current)
+    pump.states.clear()
+    for _ in range(3):
+        pump.deliver(pump.collect(old, pump.now - 2 * 86400, ((IMPORTED_HEADER, b"csv"),)))
+        pump.wait(GRACE)
+    assert (pump.states, pump.rule.warning) == ([], "")
+
+
+@pytest.mark.parametrize("hours", [(-50, -49, -48), (-48, -49, -50)])
+@pytest.mark.parametrize("values", [(20, 20, 95), (95, 95, 95)])
+def test_a_burst_of_old_rows_from_any_source_does_not_fire(device, hours, values):
+    pump = device()
+    pump.send(20)
+    for value, hour in zip(values, hours, strict=True):
+        pump.send(value, 3600 * hour)
+    pump.wait(100)
+    assert (pump.states, pump.rule.warning) == ([], "")
+
+
+@pytest.mark.parametrize("ages_s", [(120, 60, 0), (0, 60, 120), (540, 360, 180, 0)])
+def test_a_slow_clock_that_sends_its_readings_in_bursts_fires_with_the_second(device, ages_s):
+    pump = device()
+    pump.send(20)
+    for _ in range(2):
+        assert pump.states == []
+        pump.wait(180)
+        for age_s in ages_s:
+            pump.send(95, -3600 - age_s)
+    pump.wait(1)
+    assert pump.states == ["firing"]
 
 
 @pytest.mark.parametrize(("old", "current"), [(95, 20), (20, 95)])
