@@ -81,6 +81,12 @@ def test_the_largest_allowed_configuration_is_admitted() -> None:
     assert taken({"services": {"a": {**minimal_unit, "env": dict.fromkeys("XYZ", "x" * 100000)}}}) is None
 
 
+@pytest.mark.parametrize("period", ["1960-01-01..2027-01-02", "1960-01-01..1960-01-02"])
+def test_a_blackout_may_begin_before_1970(period: str) -> None:
+    task = {"command": ["x"], "trigger": {"cron": "0 4 * * *", "blackouts": ["early"]}}
+    assert taken({"blackouts": {"early": period}, "tasks": {"a": task}}) is not None
+
+
 @pytest.mark.parametrize("unit", [{"ready": {"log": ""}}, {"health": {"tcp": "80", "every": "10ms"}}])
 def test_inadmissible_units_are_rejected_by_the_reader(unit: dict[str, Any]) -> None:
     assert taken({"services": {"a": {"command": ["x"], **unit}}}) is None

@@ -1,9 +1,9 @@
 """Validates configurations and requests before the loop commits them.
 
 `config/` validates users' files with locations and hints, and everything that passes there is accepted here
-(`tests/properties/config/test_validation_agrees.py`). But a privileged client can send any spec to the API, and a
-committed spec that crashes the loop would crash every later process too. This module therefore checks the loop's
-preconditions, then calls its pure functions as a dry run.
+(`tests/properties/config/test_validation_agrees.py`, `tests/docs/test_configurations.py`). But a privileged client can
+send any spec to the API, and a committed spec that crashes the loop would crash every later process too. This module
+therefore checks the loop's preconditions, then calls its pure functions as a dry run.
 
 Called by `api/supervision/requests.py`, `api/deployment/config.py` and `startup/next_config.py`.
 """
@@ -49,6 +49,7 @@ from headworks.model.scheduling.predicate import parse
 from headworks.model.scheduling.trigger_input import INPUT_ITEMS_MAX
 from headworks.model.scheduling.triggers import After, Data, Every, File, StoreChange
 from headworks.model.specs import PlatformSpec, Probe, UnitSpec
+from headworks.model.stage.specs import ONLY_CHANGES
 from headworks.model.state import Now, Request, State
 from headworks.model.supervision.volumes import is_volume_name
 from headworks.names import unit_of
@@ -60,7 +61,8 @@ from headworks.system.requests.renamed_stages import check_renamed
 from headworks.system.runs.hooks.cgroup import check_enforceable
 
 SIGNAL = re.compile(r"(SIG)?[A-Z][A-Z0-9+]{1,9}|[1-9][0-9]?", re.ASCII)
-_MAY_BE_NEGATIVE = {"nice", "limits", "offset", "nth"}
+_MAY_BE_NEGATIVE = {"nice", "limits", "offset", "nth", "blackouts"}  # with their contents
+_MARKERS = {("device_interval_s", ONLY_CHANGES)}  # negative numbers that stand for a word of the configuration
 
 
 def check_config(state: State, files: PlatformSpec, now: Now, unit_bytes_max: int) -> None:
@@ -295,14 +297,14 @@ def _bad_times(unit: UnitSpec) -> Iterator[str]:
     if min(periods, default=EVERY_S_MIN) < EVERY_S_MIN:
         yield f"the minimum interval is {EVERY_S_MIN:g} s"
     for name, value in _numbers(msgspec.to_builtins(unit)):
-        if value < 0 and name not in _MAY_BE_NEGATIVE:
+        if value < 0 and name not in _MAY_BE_NEGATIVE and (name, value) not in _MARKERS:
             yield f"`{name}` is out of range ({value:g})"
 
 
 def _numbers(value: Any, name: str = "") -> Iterator[tuple[str, float]]:
     if isinstance(value, dict):
         for key, inner in value.items():
-            yield from _numbers(inner, name if name == "limits" else key)
+            yield from _numbers(inner, name if name in _MAY_BE_NEGATIVE else key)
     elif isinstance(value, list | tuple):
         for inner in value:
             yield from _numbers(inner, name)
