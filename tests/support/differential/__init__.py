@@ -5,6 +5,7 @@
     driver.py          runs both with the code of one version
     plant.py           whole platforms, from devices to notifications
     plant_results.py   what a user sees of them
+    incidents.py       alert IDs, events and exit statuses after dead devices, imports and missing limits
     changes.py         the permitted differences
 
 The tests are `test_released_results.py` and `test_released_plant.py`.

@@ -9,6 +9,7 @@ import json
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from support.differential.incidents import ACKNOWLEDGEMENT, DEVICE_ALERT, LIMIT_ALERT, LIST_ALERT, TASK_RUNS
 from support.differential.stages import PLACEHOLDERS, Pair, Stage, is_numeric
 
 
@@ -76,7 +77,10 @@ def _keeps_type_of_value(difference: Difference) -> bool:
 
 
 class PlantDifference(NamedTuple):
-    """One result of the plant in two versions, with all results of the later one. See `plant_results.py`."""
+    """One result of the plant in two versions, with all results of the later one.
+
+    See `plant_results.py` and `incidents.py`.
+    """
 
     name: str
     old: list[Any]
@@ -97,6 +101,40 @@ def _orders_by_arrival(difference: PlantDifference) -> bool:
     return not old and is_same(new, json.loads(expected))
 
 
+def _reports_each_device(difference: PlantDifference) -> bool:
+    """Listings and messages have the device's ID instead of the list's, whose events and acknowledgement must stay."""
+    name, old, new, results = difference
+    view, _, id = name.partition(" ")
+    if id == LIST_ALERT and view in ("listed", "messages"):
+        return not new and results.get(f"{view} {DEVICE_ALERT}") == old
+    return id == DEVICE_ALERT and not old
+
+
+def _warns_of_missing_limit(difference: PlantDifference) -> bool:
+    name, old, new, _ = difference
+    if name == "exit status of hw status --strict with a missing limit":
+        return (old, new) == ([0], [3])
+    return name.endswith(f" {LIMIT_ALERT}") and not old
+
+
+def _restores_alert_of_list(difference: PlantDifference) -> bool:
+    """Its acknowledgement also covers the device."""
+    events = ["AlertRaised", "AlertTaken", "AlertSolved"]
+    restored = {
+        f"events {LIST_ALERT}": events,
+        f"events {DEVICE_ALERT}": events,
+        ACKNOWLEDGEMENT: [0],
+        TASK_RUNS: ["called"],
+    }
+    return difference.new == restored.get(difference.name)
+
+
+def _ignores_old_readings(difference: PlantDifference) -> bool:
+    """The false alarms are gone, and so is the false warning about the clock."""
+    _, _, id = difference.name.partition(" ")
+    return id in ("rule:high:imported", "rule:high:delayed", "stage-warning:main/alert-high") and not difference.new
+
+
 Changes = dict[tuple[str, str], Callable[[Difference], bool]]  # by the version that made it, and the manual's area
 CORRECTIONS: Changes = {
     ("0.4.0", "comparisons"): _corrects_comparison,
@@ -111,7 +149,11 @@ RELEASED_BREAKS: Changes = {
     ("0.2.0", "column types"): _keeps_type_of_value,
 }
 PLANT_CORRECTIONS: dict[tuple[str, str], Callable[[PlantDifference], bool]] = {
+    ("0.6.0", "device alerts"): _restores_alert_of_list,
+    ("0.6.0", "late records"): _ignores_old_readings,
+    ("0.5.0", "device alerts"): _reports_each_device,
     ("0.5.0", "device clocks"): _orders_by_arrival,
+    ("0.5.0", "missing limits"): _warns_of_missing_limit,
 }
 
 

@@ -6,7 +6,7 @@ See `tests/support/differential/`.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ import pytest
 from support.cli import site
 from support.differential import NEXT, RELEASES
 from support.differential.changes import PlantDifference, is_listed_for_plant, is_same
+from support.differential.incidents import ACKNOWLEDGEMENT, DEVICE_ALERT, LIST_ALERT, TASK_RUNS, Incidents
 from support.differential.plant import run_shift, running_devices
 from support.differential.plant_results import Platform, Results, results_of
 from support.ports import free_port
@@ -23,12 +24,13 @@ from support.released_site import released_site
 
 LATEST = list(RELEASES)[-1]
 FIRST_WITH_RULES = "0.3.0"
+FIRST_WITH_LISTS = "0.4.0"
 
 
-def run_plant(releases: list[str], directory: Path) -> dict[str, Results]:
-    """The results of these releases and of the working tree, oldest first."""
+@contextmanager
+def platforms_of(releases: list[str], directory: Path) -> Iterator[list[Platform]]:
+    """One platform for each of these releases and one for the working tree, oldest first."""
     with ExitStack() as stack:
-        devices = stack.enter_context(running_devices(directory))
         sites = {version: released_site(version, RELEASES[version], directory / version) for version in releases}
         platforms = []
         for version, context in (sites | {NEXT: site()}).items():
@@ -36,8 +38,23 @@ def run_plant(releases: list[str], directory: Path) -> dict[str, Results]:
             here = stack.enter_context(context)
             here.starts = True  # for so few commands, that is cheaper than a process that forks
             platforms.append(Platform(version, here, free_port(), receiver))
+        yield platforms
+
+
+def run_plant(releases: list[str], directory: Path) -> dict[str, Results]:
+    with running_devices(directory) as devices, platforms_of(releases, directory) as platforms:
         run_shift(devices, platforms)
         return {platform.version: results_of(platform) for platform in platforms}
+
+
+def run_incidents(releases: list[str], directory: Path) -> dict[str, Results]:
+    with platforms_of(releases, directory) as platforms:
+        return Incidents(platforms).run()
+
+
+def releases_since(first: str) -> list[str]:
+    releases = list(RELEASES)
+    return releases[releases.index(first) :]
 
 
 def is_kept(old: list[Any], new: list[Any], name: str) -> bool:
@@ -85,8 +102,7 @@ def test_every_difference_from_the_latest_release_is_listed(tmp_path: Path) -> N
 
 @pytest.mark.slow
 def test_every_difference_from_an_earlier_release_is_listed(tmp_path: Path) -> None:
-    releases = list(RELEASES)
-    history = run_plant(releases[releases.index(FIRST_WITH_RULES) :], tmp_path)
+    history = run_plant(releases_since(FIRST_WITH_RULES), tmp_path)
     assert described(history) == []
 
     # The comparison finds the alarms that 0.4.0 suppressed, and nothing else in that release.
@@ -94,6 +110,48 @@ def test_every_difference_from_an_earlier_release_is_listed(tmp_path: Path) -> N
     assert [(difference.name, difference.new) for difference in suppressed] == [
         (f"{kind} tripped {clock}", []) for kind in ("alarms", "notifications") for clock in ("frozen", "slow")
     ]
+
+
+def test_incidents_differ_from_the_latest_release_only_as_listed(tmp_path: Path) -> None:
+    history = run_incidents([LATEST], tmp_path)
+    assert described(history) == []
+
+    # Being equal to 0.5.0 is not enough where that release differs from 0.4.0.
+    results = history[NEXT]
+    assert results[f"events {LIST_ALERT}"] == ["AlertRaised", "AlertTaken", "AlertSolved"]
+    assert (results[ACKNOWLEDGEMENT], results[TASK_RUNS]) == ([0], ["called"])
+    assert [name for name in results if "rule:high" in name] == []
+
+
+@pytest.mark.slow
+def test_incidents_differ_from_earlier_releases_only_as_listed(tmp_path: Path) -> None:
+    history = run_incidents(releases_since(FIRST_WITH_LISTS), tmp_path)
+    assert described(history) == []
+
+    # The comparison finds the ID that 0.5.0 dropped and its false alarms, and nothing else in that release.
+    breaks = unlisted_differences({version: history[version] for version in ("0.4.0", "0.5.0")})
+    false_alerts = ("rule:high:imported", "rule:high:delayed", "stage-warning:main/alert-high")
+    assert {difference.name for difference in breaks} == {
+        f"events {LIST_ALERT}",
+        ACKNOWLEDGEMENT,
+        TASK_RUNS,
+        *(f"{view} {id}" for view in ("events", "listed", "messages") for id in false_alerts),
+    }
+
+
+def test_a_changed_alert_is_a_correction_only_if_it_is_right() -> None:
+    messages = ["AlertRaised", "AlertSolved"]
+    of_list = {f"messages {LIST_ALERT}": messages}
+    assert not described({"0.4.0": of_list, "0.5.0": {f"messages {DEVICE_ALERT}": messages}})
+    assert described({"0.4.0": of_list, "0.5.0": {f"messages {DEVICE_ALERT}": messages[:1]}})
+    assert described({"0.4.0": of_list, "0.5.0": {}})
+
+    assert not described({"0.5.0": {ACKNOWLEDGEMENT: [4]}, "0.6.0": {ACKNOWLEDGEMENT: [0]}})
+    assert described({"0.5.0": {ACKNOWLEDGEMENT: [4]}, "0.6.0": {ACKNOWLEDGEMENT: [1]}})
+
+    assert not described({"0.5.0": {"messages rule:high:imported": messages}, "0.6.0": {}})
+    assert described({"0.5.0": {}, "0.6.0": {"messages rule:high:imported": messages}})
+    assert described({"0.5.0": {"messages rule:timer:timer": messages}, "0.6.0": {}})
 
 
 def test_a_changed_alarm_is_a_correction_only_if_it_is_right() -> None:
