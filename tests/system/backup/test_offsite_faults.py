@@ -19,6 +19,7 @@ from support.cli import SLEEPER, Site, site
 from support.ports import free_port
 from support.processes import started
 from support.recipes import IDLE, database, environment_of, service_site
+from support.restic_repository import create_repository_for, upload_repository
 from support.waiting import wait_for
 
 MANUAL = "every: 36500d, keep_for: 36500d"
@@ -40,6 +41,9 @@ def test_scheduled_backups_to_s3_survive_an_outage_of_the_store() -> None:
         env = {"AWS_ACCESS_KEY_ID": seaweedfs.KEY, "AWS_SECRET_ACCESS_KEY": "${secret:offsite}"}
         settings = {"to": f"s3:http://127.0.0.1:{port}/lake/plant", "env": env, "every": "10s", "drill_every": "10s"}
         here.hw("secret", "set", "offsite", before=("sh", "-c", f'printf %s "{seaweedfs.SECRET}" | "$@"', "sh")).good()
+        here.hw("secret", "set", "backup.admin.password", "--generate").good()
+        create_repository_for(here.home, here.root / "empty")
+        upload_repository(here.root / "empty", seaweedfs.client(endpoint), "lake", "plant")
         here.up(f"backup: {json.dumps(settings)}\n" + database(free_port()) + f"  api: {{{IDLE}, bind: [db]}}\n")
         wait_for(lambda: here.hw("status", "--json").json["offsite"][0]["drill_at"], "a scheduled drill")
         network.goals[port] = free_port()
@@ -68,6 +72,7 @@ def test_a_lost_slot_and_a_damaged_repository_are_noticed() -> None:
         repository = here.root / "repository"
         text = database(free_port()).replace("16MB", "16MB, max_slot_wal_keep_size: 48MB")
         here.up(f"backup: {{to: {repository}, {MANUAL}}}\n{text}")
+        create_repository_for(here.home, repository)
         here.hw("backup").good()
         repository.rename(here.root / "unmounted")
         assert here.hw("backup").code and "has disappeared" in here.hw("backup").err and not repository.exists()
@@ -106,6 +111,7 @@ def test_a_drill_fails_if_a_server_cannot_start_and_reaches_no_other_server() ->
         (recipe / "recipe.yaml").write_text(json.dumps({"service": service}))
         here.write(f"backup: {{to: {here.root}/repository, {MANUAL}}}\nservices: {{ledger: {{use: ./ledger}}}}")
         here.hw("up", "-d").good()
+        create_repository_for(here.home, here.root / "repository")
         bystander.accept()[0].close()
         here.until("ledger", "ready")
         data = here.home / "volumes/main/ledger"
@@ -140,6 +146,7 @@ def test_a_dump_is_streamed_and_its_failure_makes_the_backup_incomplete() -> Non
         hooks = {"dump": ["cat", "${data_dir}/rows"], "load": ["cp", "/dev/stdin", "${data_dir}/rows"]}
         ledger = {"command": ["sleep", "86400"], "ready": {"exec": ["true"]}, "data": hooks}
         here.up(f"backup: {{to: {here.root}/repository, {MANUAL}}}\nservices: {json.dumps({'ledger': ledger})}")
+        create_repository_for(here.home, here.root / "repository")
         for reason in ("No such file", "wrote nothing"):
             failed = here.hw("backup")
             assert failed.code == 3 and reason in failed.err, failed.err
@@ -157,6 +164,7 @@ def test_a_dump_is_streamed_and_its_failure_makes_the_backup_incomplete() -> Non
 def test_a_copy_does_not_write_to_the_repository_of_its_original() -> None:
     with site() as original, site() as copy:
         original.up(f"backup: {{to: {original.root}/repository, {MANUAL}}}{SLEEPER}")
+        create_repository_for(original.home, original.root / "repository")
         original.hw("backup").good()
         (kit := copy.root / "kit").write_text(original.hw("backup", "--kit").good().out)
         config = original.write(f"backup: {{to: {original.root}/repository, {MANUAL}}}{SLEEPER}# edited").read_text()
@@ -184,6 +192,7 @@ def test_a_copy_does_not_write_to_the_repository_of_its_original() -> None:
 def test_the_lock_of_a_killed_restic_is_removed() -> None:
     with site() as here:
         here.up(f"backup: {{to: {here.root}/repository, {MANUAL}}}{SLEEPER}")
+        create_repository_for(here.home, here.root / "repository")
         here.hw("backup").good()
         env = here.environment(**json.loads(here.hw("backup", "--kit").good().out)["env"])
         index = next((here.root / "repository/index").iterdir())
@@ -206,6 +215,7 @@ def test_a_restore_without_restic_falls_back_to_the_dump_for_a_newer_postgresql(
         here.up(
             f"backup: {{to: {here.root}/repository, {MANUAL}}}\n{database(free_port())}  api: {{{IDLE}, bind: [db]}}"
         )
+        create_repository_for(here.home, here.root / "repository")
         url, old = environment_of(here, "api")["DATABASE_URL"], read_pins(here.home)
         with psycopg.connect(url, autocommit=True) as db:
             db.execute("create table t as select 'dumped'")

@@ -30,7 +30,14 @@ from support.http_proxy import PASSWORD, behind_proxy, http_proxy
 from support.nginx import wrapper_in
 from support.ports import free_port
 from support.processes import started
-from support.restic_repository import corrupt, largest_pack
+from support.restic_repository import (
+    corrupt,
+    create_repository_for,
+    largest_pack,
+    password_of,
+    weaken_key,
+    weaken_key_on_s3,
+)
 from support.ssh_server import ssh_server
 from support.waiting import wait_for
 
@@ -41,6 +48,12 @@ KEY = "backup.admin.password"
 
 def up(here: Site, units: str = SLEEPER, **settings: object) -> None:
     here.up(f"backup: {json.dumps({'to': f'{here.root}/repository', **MANUAL, **settings})}{units}")
+
+
+def up_with_repository(here: Site, units: str = SLEEPER, **settings: object) -> None:
+    """As `up`, with a cheap repository, for tests that are not about its creation."""
+    up(here, units, **settings)
+    create_repository_for(here.home, here.root / "repository")
 
 
 def kit_of(here: Site, name: str = "kit") -> str:
@@ -83,9 +96,11 @@ def test_a_kit_recovers_a_platform_after_a_new_key_damage_and_the_return_of_the_
         with closing(sqlite3.connect(lost.folder / "plant.db")) as database:
             database.executescript("pragma journal_mode = wal; create table t as select 'in the WAL'")
             first = lost.hw("backup", "--json").good().json["snapshot"]
+            weaken_key(lost.root / "repository", password_of(lost.home))
             largest_pack(lost.root / "repository").unlink()
             assert "repairing" in lost.hw("backup").good().err
         assert "replace your stored kit" in lost.hw("secret", "rotate", KEY).good().err
+        weaken_key(lost.root / "repository", password_of(lost.home))
         assert "offsite:kit" in conditions(lost)
         kit = kit_of(lost)
         assert "offsite:kit" not in conditions(lost)
@@ -111,7 +126,7 @@ def test_a_proxied_service_never_starts_in_the_former_directory(monkeypatch: pyt
         monkeypatch.setenv("PATH", wrapper_in(here.root))
         serve = f"pwd >> {here.root}/starts; exec python -m http.server --bind 127.0.0.1 $PORT"
         web = {"command": ["sh", "-c", serve], "proxy": free_port()}
-        up(here, f"\nservices: {json.dumps({'web': web})}")
+        up_with_repository(here, f"\nservices: {json.dumps({'web': web})}")
         here.hw("backup").good()
         kit, moved = kit_of(here), here.root / "moved"
         here.hw("restore", kit, "--replace", "--into", str(moved), "--no-start").good()
@@ -123,7 +138,7 @@ def test_a_proxied_service_never_starts_in_the_former_directory(monkeypatch: pyt
 @pytest.mark.slow
 def test_the_home_is_restored_even_if_the_directory_of_the_configuration_cannot_be_created() -> None:
     with site() as lost, site() as new:
-        up(lost)
+        up_with_repository(lost)
         lost.hw("backup").good()
         kit = kit_of(lost)
         lost.hw("down").good()
@@ -139,7 +154,7 @@ def test_the_home_is_restored_even_if_the_directory_of_the_configuration_cannot_
 @pytest.mark.slow
 def test_restores_and_drills_ignore_a_superseded_machine_that_has_not_noticed_yet() -> None:
     with site() as lost, site() as new:
-        up(lost, every="1h")
+        up_with_repository(lost, every="1h")
         lost.hw("backup").good()
         kit = kit_of(lost)
         lost.hw("down").good()
@@ -163,13 +178,15 @@ def test_restores_and_drills_ignore_a_superseded_machine_that_has_not_noticed_ye
 @pytest.mark.slow
 def test_a_change_of_the_key_survives_an_interruption_at_each_step() -> None:
     with site() as here:
-        up(here)
+        up_with_repository(here)
         here.hw("backup").good()
         first_kit, repository = kit_of(here, "first"), here.root / "repository"
         keys.add_key(here.home, KEY, "killed before the secret was stored", print)
+        weaken_key(repository, "killed before the secret was stored")
         here.hw("backup").good()
         SecretFiles(here.home).write(KEY, " changed by another node ", None)
         here.hw("backup", env=SCHEDULED).good()
+        weaken_key(repository, password_of(here.home))
         assert "has not been printed" in here.hw("backup", "--revoke").err
         kit = kit_of(here)
         assert len(listed(here, first_kit)) == len(listed(here, kit)) == 3
@@ -187,7 +204,7 @@ def test_a_change_of_the_key_survives_an_interruption_at_each_step() -> None:
 
 def test_scheduled_backups_find_damage_daily_and_mark_the_backups_that_are_lost() -> None:
     with site() as here:
-        up(here, every="1h")
+        up_with_repository(here, every="1h")
         (here.folder / "data").write_bytes(os.urandom(2 << 20))
         first = here.hw("backup", "--json").good().json["snapshot"]
         kit = kit_of(here)
@@ -204,14 +221,29 @@ def test_scheduled_backups_find_damage_daily_and_mark_the_backups_that_are_lost(
         assert (here.folder / "data").read_bytes() == content
 
 
-@pytest.fixture(params=["debian", "conda"])
-def restic(request: pytest.FixtureRequest, tmp_path: Path) -> Restic:
-    path = os.environ["PATH"] if request.param == "debian" else str(conda.installed("restic"))
-    env = {"PATH": path, "RESTIC_REPOSITORY": f"{tmp_path}/repository", "RESTIC_PASSWORD": "key"}
-    restic = Restic(env, "test", tmp_path, ())
+@pytest.fixture(scope="module", params=["debian", "conda"])
+def restic_path(request: pytest.FixtureRequest) -> str:
+    return os.environ["PATH"] if request.param == "debian" else str(conda.installed("restic"))
+
+
+def restic_in(directory: Path, path: str) -> Restic:
+    env = {"PATH": path, "RESTIC_REPOSITORY": f"{directory}/repository", "RESTIC_PASSWORD": "key"}
+    return Restic(env, "test", directory, ())
+
+
+@pytest.fixture(scope="module")
+def empty_repository(restic_path: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    restic = restic_in(tmp_path_factory.mktemp("empty"), restic_path)
     assert not restic.exists()
     restic.create()
-    return restic
+    weaken_key(restic.local_path, restic.key)
+    return restic.local_path
+
+
+@pytest.fixture
+def restic(restic_path: str, empty_repository: Path, tmp_path: Path) -> Restic:
+    shutil.copytree(empty_repository, tmp_path / "repository")
+    return restic_in(tmp_path, restic_path)
 
 
 @pytest.mark.slow
@@ -246,6 +278,7 @@ def test_after_a_repair_the_same_data_is_uploaded_again(restic: Restic, tmp_path
 @pytest.mark.slow
 def test_a_key_is_added_and_the_others_are_removed(restic: Restic) -> None:
     restic.add_key(" new ")
+    weaken_key(restic.local_path, " new ")
     assert keys.is_outdated("key", restic.with_key(" new "))
     assert keys.remove_other_keys(restic.with_key(" new ")) == 1
     with pytest.raises(Error, match="wrong password"):
@@ -260,13 +293,15 @@ def test_a_repository_on_s3_gets_a_new_key_and_is_repaired(tmp_path: Path) -> No
         restic = Restic(env | login, "test", tmp_path, ())
         assert not restic.exists()
         restic.create()
+        s3 = seaweedfs.client(endpoint)
+        weaken_key_on_s3(s3, "lake", "plant", "key")
         (tmp_path / "file").write_bytes(os.urandom(1 << 20))
         first = restic.upload(tmp_path, ["file"], [], "", Progress()).snapshot
         restic.add_key("new")
+        weaken_key_on_s3(s3, "lake", "plant", "new")
         restic = restic.with_key("new")
         assert keys.remove_other_keys(restic) == 1
 
-        s3 = seaweedfs.client(endpoint)
         packs = s3.list_objects_v2(Bucket="lake", Prefix="plant/data/")["Contents"]
         s3.delete_object(Bucket="lake", Key=max(packs, key=lambda pack: pack["Size"])["Key"])
         assert Verification(restic, Progress(), may_repair=True).run(0) and not restic.is_indexed([first])
@@ -278,7 +313,7 @@ def test_a_repository_on_s3_gets_a_new_key_and_is_repaired(tmp_path: Path) -> No
 def test_a_drill_fails_if_a_program_is_not_in_the_backup() -> None:
     with site() as here:
         units = add_reader(here) + "\ntasks: {nap: {command: [sleep, '1']}}"
-        up(here, units)
+        up_with_repository(here, units)
         here.hw("backup").good()
         assert list(here.hw("backup", "--drill", "--json").good().json["external_programs"]) == ["main/nap"]
         up(here, units, exclude="./node_modules/tool")
@@ -305,9 +340,12 @@ def test_backups_work_with_an_append_only_server_and_a_private_ca(tmp_path: Path
     with append_only_server(store, f"--cert={ca}", f"--key={key}") as port, site() as here, site() as trusted:
         up(here, to=f"rest:https://127.0.0.1:{port}/", env={"SSL_CERT_FILE": str(ca)}, append_only=True)
         (here.folder / "data").write_bytes(os.urandom(1 << 20))
-        for _ in range(4):
+        here.hw("backup").good()
+        weaken_key(store, password_of(here.home))
+        for _ in range(3):
             here.hw("backup").good()
         here.hw("secret", "rotate", KEY).good()
+        weaken_key(store, password_of(here.home))
         kit = kit_of(here)
         assert "append-only" in here.hw("backup", "--revoke").err
         maintain = ("backup", "--maintain", kit, "--keep-for", "1s", "--repository", str(store), "--json")
@@ -343,6 +381,7 @@ def test_backups_and_the_kit_use_the_outbound_proxy_and_ca(tmp_path: Path) -> No
         url = behind_proxy(f"https://127.0.0.1:{port}/")
         up(here, f"\noutbound: {proxy.setting}", to=f"rest:{url}", append_only=True)
         here.hw("backup").good()
+        weaken_key(tmp_path / "store", password_of(here.home))
         kit = kit_of(here)
         assert len(listed(new, kit)) == 1 and not read_kit(Path(kit)).attachments.missing
 
@@ -355,6 +394,7 @@ def test_a_refused_deletion_and_a_missing_ca_are_reported(tmp_path: Path) -> Non
         env["PATH"] = str(conda.installed("restic"))
         restic = Restic(env, "test", tmp_path, ())
         restic.create()
+        weaken_key(tmp_path / "store", restic.key)
         (tmp_path / "file").write_text("kept")
         with pytest.raises(Unavailable, match=r"refused to delete 1 of 1|403"):
             restic.forget([restic.upload(tmp_path, ["file"], [], "", Progress()).snapshot])
@@ -376,7 +416,9 @@ def test_the_kit_of_an_sftp_repository_has_the_ssh_key(tmp_path: Path) -> None:
         (tmp_path / "ssh").chmod(0o755)
         up(here, to=f"sftp:nas:{tmp_path}/repository", env={"PATH": f"{tmp_path}:/usr/bin:/bin"})
         here.hw("backup").good()
+        weaken_key(tmp_path / "repository", password_of(here.home))
         here.hw("secret", "rotate", KEY).good()
+        weaken_key(tmp_path / "repository", password_of(here.home))
         kit = kit_of(here)
         attached = read_kit(Path(kit)).attachments
         assert attached.ssh.keys == (identity.read_text(),) and not attached.missing
