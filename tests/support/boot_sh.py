@@ -9,11 +9,12 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 
 import pytest
 
-from support.debian_machines import Machine, debian_machines, only_443
+from support.debian_machines import Machine, debian_machines, only_443, plain_machine
 from support.debian_programs import fetched
 from support.tidy import ROOT
 from support.waiting import wait_for
@@ -69,6 +70,26 @@ def pair(folder: Path, kit: Path, *, behind_router: bool = False) -> Iterator[tu
         for machine in both:
             shutil.copytree(kit, machine.root / "opt/kit")
         yield both
+
+
+def preinstall(kit: Path, *machines: Machine) -> None:
+    """Give the machines a copy of the /opt/headworks that boot.sh builds from this kit.
+
+    pip takes most of a first run. With the copy, boot.sh skips it and still does all other steps.
+    """
+    for machine in machines:
+        subprocess.run(["cp", "-a", _installation(kit), machine.root / "opt"], check=True)
+
+
+@cache
+def _installation(kit: Path) -> Path:
+    disk = kit.with_name("disk")
+    disk.mkdir(exist_ok=True)
+    with plain_machine(disk) as machine:
+        shutil.copytree(kit, machine.root / "opt/kit")
+        machine.run("/opt/kit/boot.sh --update-only")
+        subprocess.run(["cp", "-a", machine.root / "opt/headworks", kit.parent], check=True)
+    return kit.with_name("headworks")
 
 
 def listening(machine: Machine) -> set[str]:

@@ -31,6 +31,7 @@ from support.boot_sh import (
     nodes,
     package,
     pair,
+    preinstall,
     programs,
 )
 from support.debian_machines import Machine, debian_machines, traffic
@@ -97,6 +98,7 @@ def interrupt(machine: Machine, word: str, file: str) -> None:
 @pytest.mark.slow
 def test_a_standalone_server_becomes_an_edge_node(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (first, second):
+        preinstall(kit, first, second)
         for process in [machine.start("/opt/kit/boot.sh") for machine in (first, second)]:
             _, errors = process.communicate()
             assert process.returncode == 0, errors
@@ -271,6 +273,7 @@ def test_a_bare_machine_keeps_nothing_of_the_hosts_nginx(tmp_path: Path) -> None
 @pytest.mark.slow
 def test_rerunning_boot_sh_repairs_files_that_a_power_cut_emptied(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (machine, _):
+        preinstall(kit, machine)
         machine.run("/opt/kit/boot.sh && systemctl stop headworks nginx-headworks")
         machine.run("truncate -s0 /etc/systemd/system/*headworks.service /etc/headworks/nginx.conf")
         assert machine.run("! hw doctor empty-files").count("is empty") == 3
@@ -414,6 +417,7 @@ def test_one_command_sets_up_a_bare_machine_over_ssh(tmp_path: Path, kit: Path) 
     """With the key of the user who has called sudo."""
     server = unpacked("openssh-server", "libwrap0")
     with pair(tmp_path, kit) as (first, second):
+        preinstall(kit, first)
         first.run("/opt/kit/boot.sh; useradd --create-home ann")
         first.run("su ann -c 'ssh-keygen -q -t ed25519 -N \"\" -f ~/.ssh/id_ed25519'")
         shutil.copytree(server, second.root / "opt/sshd", symlinks=True)

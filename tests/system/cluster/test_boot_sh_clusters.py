@@ -21,6 +21,7 @@ from support.boot_sh import (
     listening,
     nodes,
     pair,
+    preinstall,
     programs,
 )
 from support.debian_machines import Machine, only_443, traffic
@@ -115,6 +116,7 @@ def serves(machine: Machine) -> bool:
 @pytest.mark.timeout(900)
 def test_a_cluster_works_through_port_443_and_serves_during_a_partition(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (first, second):
+        preinstall(kit, first, second)
         with traffic(first) as seen:
             join(first, second)
             deploy(first, "1.0")
@@ -145,6 +147,7 @@ def test_records_pass_port_443_exactly_once_across_a_partition(
     kit: Path,
 ) -> None:
     with pair(tmp_path, kit) as (first, second):
+        preinstall(kit, first, second)
         site, acknowledged = second.root / "srv/own", second.root / HOME / "acknowledged"
         with traffic(first) as seen:
             join(first, second)
@@ -188,6 +191,7 @@ def lines_of(machine: Machine) -> str:
 def test_a_machine_behind_a_router_can_join(tmp_path: Path, kit: Path) -> None:
     """The new node can reach the first node, but not vice versa."""
     with pair(tmp_path, kit, behind_router=True) as (first, second):
+        preinstall(kit, first, second)
         join(first, second)
         for release in ("1.0", "1.1"):
             deploy(first, release)
@@ -203,6 +207,7 @@ def test_a_machine_behind_a_router_can_join(tmp_path: Path, kit: Path) -> None:
 @pytest.mark.timeout(900)
 def test_servers_recover_from_a_lost_first_node_as_documented(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (first, second):
+        preinstall(kit, first, second)
         roles = {"main": first, "east": second, "west": first}  # two machines play the three nodes of the manual
 
         def run(name: str, command: str) -> str:
@@ -232,6 +237,7 @@ def test_servers_recover_from_a_lost_first_node_as_documented(tmp_path: Path, ki
 @pytest.mark.timeout(900)
 def test_a_restored_server_gets_its_programs_and_nginx_without_the_store(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (node, _):
+        preinstall(kit, node)
         shutil.copytree(conda.channel("restic"), node.root / "opt/packages")
         shutil.copy(conda.installed("etcd") / "etcd", node.root / "opt/etcd")
         node.run("rm -f /usr/bin/restic; systemd-run --unit store /opt/etcd && /opt/kit/boot.sh")
@@ -247,6 +253,7 @@ def test_a_restored_server_gets_its_programs_and_nginx_without_the_store(tmp_pat
 @pytest.mark.timeout(900)
 def test_one_command_recovers_a_server_whose_user_has_another_id(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (lost, new):
+        preinstall(kit, lost)
         lost.run("/opt/kit/boot.sh && install -d -o headworks -m 777 /srv/repository")
         lost.run(f"echo 'backup: {{to: /srv/repository}}' >> {PLATFORM} && hw apply {PLATFORM}")
         lost.run("hw store put /user/plan saved && hw backup && hw backup --kit > /srv/kit && systemctl stop headworks")
@@ -312,6 +319,7 @@ def test_git_push_and_tunnels_go_through_port_443_with_known_keys_only(tmp_path:
 def test_postgresql_coordinates_through_pgbouncer_and_port_443(tmp_path: Path, kit: Path) -> None:
     """Follows docs/clusters/pgbouncer.md, with a standby. The second machine joins after the store has moved."""
     with pair(tmp_path, kit) as (first, second), traffic(first) as seen:
+        preinstall(kit, first, second)
         for machine in (first, second):
             only_443(machine)
         line = first.run("/opt/kit/boot.sh 2>&1").splitlines()[-1].strip().removeprefix("sudo ")
