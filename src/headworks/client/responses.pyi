@@ -1285,6 +1285,7 @@ UpgradeShape = TypedDict(
         "request": str,
         "queued": str,
         "nodes": list[str],
+        "only_warns": bool,
     },
 )
 

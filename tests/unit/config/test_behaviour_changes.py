@@ -143,6 +143,7 @@ CASES = [
     ("a label is quoted", stage(LABELLED % "${label:high}"), stage(LABELLED % "3")),
     ("cannot be applied", service(), None),  # it affects every file
     ("an import of old rows", rule("when: a > 1"), rule("silent_for: 1m")),
+    ("instead of status 124", f"app: a\n{stage(MQTT)}", stage(MQTT)),
     ("also produce the events", stage(LISTED), f"version: 2\n{stage(LISTED)}"),
 ]
 ROWS = [change for changes in CHANGES.values() for change in changes]

@@ -12,6 +12,7 @@ from headworks.model.events import SourcesChecked, UpgradeControlled
 from headworks.model.releases.releases import SourceCheck
 from headworks.model.signals.device_readings import DeviceFault, SourceStatus
 from headworks.model.specs import Ready
+from headworks.operations.releases.rollout import WARNING_S_MAX, TimeLimit
 from headworks.signals.baseline import WAIT_S, Comparison, Shortfall, baseline_of
 from headworks.signals.table import DeviceTable
 from headworks.stage.signals.feed import DeviceFeed
@@ -158,6 +159,44 @@ def test_a_lasting_shortfall_fails_or_warns(kind: str, is_required: bool, limit_
     assert result_of(shortfalls, required, limit_s - 1).state == "pending"
     assert result_of(shortfalls, required, limit_s) == SourceCheck(state, f"{STAGE} is silent")
     assert result_of({}, required, 0) == SourceCheck("passed")
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_required", "only_warns"),
+    [
+        ("lost", False, True),
+        ("starting", False, True),
+        ("doubtful", True, True),
+        ("lost", True, False),
+        ("starting", True, False),
+    ],
+)
+def test_a_wait_that_cannot_fail_has_its_warning_ready(kind: str, is_required: bool, only_warns: bool) -> None:
+    shortfalls = {"shop/a": Shortfall("lost", "is dead"), "shop/b": Shortfall(kind, "is silent")}
+    check = result_of(shortfalls, {"shop/b"} if is_required else set(), 1)
+    assert (check.state, check.warning) == ("pending", "shop/a is dead; shop/b is silent" if only_warns else "")
+
+
+def test_the_timeout_ends_a_wait_for_a_warning_and_leaves_its_time_to_the_remaining_steps() -> None:
+    limit = TimeLimit(0, 25)
+    for now in range(10, 28):
+        limit.observe(now, only_warns=True)
+        assert limit.ends_wait(now) == (now >= 25)
+    limit.observe(28, only_warns=False)
+    assert (limit.deadline, limit.remaining_s(28), limit.ends_wait(28)) == (43, 15, False)
+
+
+def test_an_outdated_report_of_a_wait_for_a_warning_times_out() -> None:
+    limit = TimeLimit(0, 25)
+    for now in range(1000):
+        limit.observe(now, only_warns=True)
+    assert STARTING_S < WARNING_S_MAX == limit.deadline - 25
+
+
+def test_any_other_wait_still_times_out() -> None:
+    limit = TimeLimit(0, 25)
+    limit.observe(25, only_warns=False)
+    assert limit.remaining_s(25) == 0 and not limit.ends_wait(25)
 
 
 def awaiting_sources(**upgrade: object) -> Clock:

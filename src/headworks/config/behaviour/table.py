@@ -367,6 +367,11 @@ CHANGES = {  # by the release that made them
             "an import of old rows raises no alarm, and one late record raises none until its device is overdue.",
             units(affected.has_threshold),
         ),
+        BehaviourChange(
+            "deployments",
+            "a wait for readings that can only warn ends at `--timeout` with that warning, instead of status 124.",
+            platform_if(affected.has_app_with_live_source),
+        ),
     ),
 }
 EDITION_CHANGES = tuple(change for changes in CHANGES.values() for change in changes if change.edition > 1)

@@ -175,8 +175,8 @@ def report_of(state: State, app: str, assignment: AppAssignment | None, node: st
         report = replace(report, warning=current.warning)
     if assignment is not None and not assignment.held:
         report = replace(report, on_hold=_held_instances(state, app))
-    if is_busy:
-        report = replace(report, waits_for=waits_for(state, app))
+    if deployment is not None and deployment.rollout is not None:
+        report = replace(report, waits_for=waits_for(state, app), only_warns=bool(deployment.rollout.awaited_warning))
     elif assignment is not None and assignment.is_back:
         report = _with_unready(report, state, app)
     desired = release_of(state, app, assignment.release) if assignment is not None else None

@@ -258,6 +258,7 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     * `units`: the instances that the node supervises; None from older versions.
     * `unready`, `starting`: during a rollback, why each service is not ready, and those on their first attempt.
     * `warning`: that of the current release (`Release.warning`).
+    * `only_warns`: the upgrade waits only for a check that cannot fail it.
     """
 
     release: int = 0
@@ -275,6 +276,7 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     unready: dict[str, str] = {}
     starting: tuple[str, ...] = ()
     warning: str = ""
+    only_warns: bool = False
 
     def stopped_at(self, now: float) -> tuple[str, ...]:
         """The instances that are still stopped. The last report of a lost node may be days old."""

@@ -57,6 +57,7 @@ class SourceCheck(msgspec.Struct, frozen=True):
 
     state: Literal["passed", "pending", "failed"] = "pending"
     text: str = ""
+    warning: str = ""  # if it is pending but cannot fail: its `text` if it ended now
 
 
 class Rollout(msgspec.Struct, frozen=True):
@@ -79,6 +80,11 @@ class Rollout(msgspec.Struct, frozen=True):
     paused: str = ""  # by whom, or why
     drained_s: float = 0.0  # `spent_s` when the last replaced run of this wave ended; the deadline counts from then
     sources: SourceCheck | msgspec.UnsetType = msgspec.UNSET  # unless no source delivered readings before
+
+    @property
+    def awaited_warning(self) -> str:
+        """If the upgrade waits only for a check that cannot fail it, the warning with which it would end now."""
+        return self.sources.warning if self.sources and not (self.paused or self.is_back) else ""
 
 
 class Deployment(msgspec.Struct, frozen=True):

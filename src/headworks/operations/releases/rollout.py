@@ -11,6 +11,7 @@ import re
 import time
 from contextlib import suppress
 from functools import partial
+from math import inf
 
 from headworks.client import Client
 from headworks.client.responses import Apps, Releases, Request, Upgrade, UpgradeShape
@@ -24,7 +25,46 @@ from headworks.operations.listener import Listener, print_output_of
 
 POLL_S = 0.5
 RUNS_MAX = 100  # runs that may have started since a release failed
+WARNING_S_MAX = 120.0  # longer than any check of readings, so the report of such a wait is outdated
 EXPLAIN_AFTER_S = 3.0  # a slower step reports what it is waiting for
+
+
+class TimeLimit:
+    """The timeout of a rollout. A wait that can only warn does not count, but is ended when the timeout is reached.
+
+    For example, the timeout is 25 s, and a node waits for readings after 10 s. At 25 s, that wait ends with its
+    warning. The remaining nodes then have the 15 s that it took, and their own such waits are ended at once. An edge
+    node without a tunnel cannot be asked to, so it finishes its wait.
+    """
+
+    def __init__(self, now: float, timeout_s: float | None) -> None:
+        self._timeout_at = inf if timeout_s is None else now + timeout_s
+        self._excused_s = 0.0
+        self._observed_at = now
+        self._warning_since: float | None = None
+
+    @property
+    def deadline(self) -> float | None:
+        """The time at which the rollout has timed out, if it has a timeout."""
+        return None if self._timeout_at == inf else self._timeout_at + self._excused_s
+
+    def observe(self, now: float, *, only_warns: bool) -> None:
+        """Note what the rollout is waiting for."""
+        if self._warning_since is not None and now - self._warning_since <= WARNING_S_MAX:
+            self._excused_s += now - self._observed_at
+        self._observed_at = now
+        if not only_warns:
+            self._warning_since = None
+        elif self._warning_since is None:
+            self._warning_since = now
+
+    def remaining_s(self, now: float) -> float:
+        """The time until the rollout has timed out."""
+        return self._timeout_at + self._excused_s - now
+
+    def ends_wait(self, now: float) -> bool:
+        """Whether the current wait must end with its warning."""
+        return self._warning_since is not None and now >= self._timeout_at
 
 
 def rollout_request(upgrade: Upgrade) -> str:
@@ -89,17 +129,17 @@ def wait_for_rollout(
     listener: Listener, client: Client, app: str, request: str, *, timeout_s: float | None = None
 ) -> Request:
     """Return the rollout's request once it has finished. Raises Error if it pauses or exceeds `timeout_s`."""
-    deadline = None if timeout_s is None else time.monotonic() + timeout_s
+    limit = TimeLimit(time.monotonic(), timeout_s)
     steps = _Steps(listener, app)
     while True:
-        remaining_s = POLL_S if deadline is None else min(POLL_S, deadline - time.monotonic())
-        if remaining_s <= 0:
+        if (remaining_s := min(POLL_S, limit.remaining_s(time.monotonic()))) <= 0:
             hint = "it continues in the background; run `hw app ls` to see its progress"
             raise Error(f"timed out waiting for the deployment of {app}", hint=hint, exit_code=int(Exit.TIMEOUT))
         response = retry_unavailable(client, partial(client.request, request, wait_s=remaining_s))
         if response["status"] != "open":
+            limit.observe(time.monotonic(), only_warns=False)
             try:
-                wait_for_revocation(listener, client, app, deadline)
+                wait_for_revocation(listener, client, app, limit.deadline)
             except Error as error:
                 if response["status"] != "failed":
                     raise
@@ -107,6 +147,10 @@ def wait_for_rollout(
             return response
         apps = retry_unavailable(client, partial(client.fetch, Apps, "GET", "/v1/apps"))["apps"]
         upgrade = next((entry["upgrade"] for entry in apps if entry["name"] == app), None)
+        limit.observe(time.monotonic(), only_warns=upgrade is not None and upgrade.get("only_warns", False))
+        if limit.ends_wait(time.monotonic()):
+            with suppress(Error):  # the next round tries again
+                client.call("DELETE", f"/v1/apps/{app}/readings-check")
         if upgrade is not None:
             if upgrade["request"] != request:
                 steps.wait(upgrade)

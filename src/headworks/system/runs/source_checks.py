@@ -112,6 +112,7 @@ class SourceChecks:
         """Run until cancelled, because a paused upgrade is checked again when it resumes."""
         while True:
             while not self._is_due(app):
+                self._withdraw_warning(app, request)
                 await asyncio.sleep(POLL_S)
             comparisons = {name: Comparison(baseline) for name, baseline in baselines.items()}
             started_s, reported = self._devices.clock(), None
@@ -123,6 +124,12 @@ class SourceChecks:
                 await asyncio.sleep(POLL_S)
                 if check.state != "pending":
                     break
+
+    def _withdraw_warning(self, app: str, request: str) -> None:
+        """The upgrade waits for its units again, and they can fail it."""
+        deployment = self._controller.state.deployments.get(app)
+        if deployment is not None and deployment.rollout is not None and deployment.rollout.awaited_warning:
+            self._controller.report(SourcesChecked(app, request, SourceCheck()))
 
     def _is_due(self, app: str) -> bool:
         state = self._controller.state
@@ -144,13 +151,19 @@ class SourceChecks:
 
 
 def result_of(shortfalls: Mapping[str, Shortfall], required: set[str], waited_s: float) -> SourceCheck:
-    """A shortfall that outlasts the wait fails the release if its source is `required`, and is otherwise a warning."""
+    """A shortfall that outlasts the wait fails the release if its source is `required`, and is otherwise a warning.
+
+    A required source that is still starting may yet be lost, so the wait for it must not be cut short.
+    """
     lost = {name: item for name, item in shortfalls.items() if item.kind == "lost" and name in required}
     if lost and waited_s >= WAIT_S:
         return SourceCheck("failed", _describe(lost))
+    may_fail = any(name in required and item.kind != "doubtful" for name, item in shortfalls.items())
     for name, shortfall in sorted(shortfalls.items()):
         if waited_s < (STARTING_S if shortfall.kind == "starting" else WAIT_S):
-            return SourceCheck("pending", f"waiting for readings from {name}")
+            return SourceCheck(
+                "pending", f"waiting for readings from {name}", "" if may_fail else _describe(shortfalls)
+            )
     return SourceCheck("passed", _describe(shortfalls))
 
 

@@ -20,6 +20,7 @@ class UpgradeShape(msgspec.Struct, frozen=True, rename={"from_": "from"}):
 
     `waits` is what blocks it, `reason` why it is rolling back, `paused` who paused it or why, and `queued` the next
     release. For a cluster app, each node is one wave, and `nodes` lists those that have the new release.
+    `only_warns`: it waits only for a check of readings that cannot fail it.
     """
 
     from_: str
@@ -34,6 +35,7 @@ class UpgradeShape(msgspec.Struct, frozen=True, rename={"from_": "from"}):
     request: str
     queued: str
     nodes: list[str] = []
+    only_warns: bool = False
 
 
 class AppShape(msgspec.Struct, frozen=True):
@@ -125,6 +127,13 @@ class UpgradeBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     control: Literal["pause", "resume", "cancel"] | None = None
     by: str = ""
     allow_move: bool = False
+
+
+class ReadingsCheckEnded(msgspec.Struct, frozen=True):
+    """Response of DELETE /v1/apps/{app}/readings-check. The resulting warnings appear in the list of apps."""
+
+    app: str
+    schema: str = "hw.readings-check/1"
 
 
 class HoldBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

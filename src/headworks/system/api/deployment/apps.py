@@ -32,9 +32,9 @@ from headworks.errors import Conflict, NotFound, Refused
 from headworks.host import platform_versions
 from headworks.host.releases.defects import check_usable
 from headworks.host.releases.folders import AppFolder
-from headworks.model.events import Event, UpgradeControlled, UpgradeRequested
+from headworks.model.events import Event, SourcesChecked, UpgradeControlled, UpgradeRequested
 from headworks.model.releases.installations import Installation
-from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, Deployment, Release
+from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, Deployment, Release, SourceCheck
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import Now, Request, State
 from headworks.model.supervision.routes import public_urls
@@ -47,6 +47,7 @@ from headworks.system.api.deployment.app_shapes import (
     AppShape,
     CandidateShape,
     HoldBody,
+    ReadingsCheckEnded,
     Releases,
     ReleaseShape,
     ReleaseState,
@@ -59,8 +60,9 @@ from headworks.system.api.deployment.config import BODY_BYTES_MAX
 from headworks.system.api.deployment.file_rollback import roll_back_files
 from headworks.system.api.deployment.release_plan import check_topic_ownership, plan_waves, release_settings
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.request_body import body_of, caller_of
+from headworks.system.api.request_body import body_of, caller_of, calling_node
 from headworks.system.api.supervision.requests import committed, sanitize_text
+from headworks.system.cluster.peers import Question
 from headworks.system.processes.candidate_apps import candidates
 from headworks.system.requests import validate_release
 from headworks.system.views.snapshot import Snapshot
@@ -131,6 +133,7 @@ def upgrade_of(state: State, deployment: Deployment, now: Now) -> UpgradeShape |
         gate.reason if gate is not None else "",
         rollout.request,
         name_of(state, app, deployment.queued[0]) if deployment.queued is not None else "",
+        only_warns=bool(rollout.awaited_warning),
     )
 
 
@@ -277,6 +280,26 @@ async def upgrade(context: ApiContext, http: Http) -> Upgrade:
             raise Conflict(message, hint=f"retry it with `hw upgrade {app} {last.name}`", code="rolled_back")
         release = _find_release(app_releases, app, body.release) if body.release is not None else app_releases[-1]
         return await _begin(context, release, by, "known", only_plan=body.plan)
+
+
+@endpoint("DELETE", "/v1/apps/{app}/readings-check", role=("operator", "deployer"), nodes=True)
+async def end_readings_check(context: ApiContext, http: Http) -> ReadingsCheckEnded:
+    """End a deployment's wait for readings now, with a warning. A wait that can fail the deployment continues."""
+    app = http.path_params["app"]
+
+    def awaited_warning(state: State) -> tuple[str, str]:
+        rollout = deployment.rollout if (deployment := state.deployments.get(app)) is not None else None
+        return (rollout.request, rollout.awaited_warning) if rollout is not None else ("", "")
+
+    request, warning = awaited_warning(context.controller.state)
+    if warning:
+        event = SourcesChecked(app, request, SourceCheck("passed", warning))
+        await committed(context, event, lambda state: awaited_warning(state) != (request, warning))
+    if not calling_node(http) and (cluster := cluster_apps.of(context, app)) is not None:
+        peers, question = context.nodes.peers, Question("DELETE", f"/v1/apps/{app}/readings-check")
+        nodes = cluster_apps.nodes_awaiting_warning(cluster, app)
+        await peers.ask_all({node: question for node in nodes if node in peers.managed})  # the others end by themselves
+    return ReadingsCheckEnded(app)
 
 
 @endpoint("POST", "/v1/apps/{app}/rollback", role=("operator", "deployer"), body=UpgradeBody, status=202)

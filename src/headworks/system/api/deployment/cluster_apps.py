@@ -217,6 +217,17 @@ def _warnings(apps: ClusterApps, app: str, release: int) -> list[str]:
     ]
 
 
+def nodes_awaiting_warning(apps: ClusterApps, app: str) -> list[str]:
+    """The nodes that a deployment waits for, if none of them waits for more than a check that cannot fail it."""
+    cluster = apps.status.cluster()
+    rollout = cluster.apps[app].rollout if cluster is not None and app in cluster.apps else None
+    if cluster is None or rollout is None or rollout.is_back or rollout.paused:
+        return []
+    reports = {node: cluster.report(node, app) for node in rollout.reached if cluster.lives(node)}
+    busy = [node for node, report in reports.items() if report.state == "upgrading"]
+    return busy if all(reports[node].only_warns for node in busy) else []
+
+
 def _missing_reasons(apps: ClusterApps, app: str) -> dict[str, str]:
     """Why instances are not running. Those that are assigned to a node are named like `api.2@edge`."""
     cluster = apps.status.cluster()
@@ -289,6 +300,7 @@ def _upgrade(apps: ClusterApps, name: str, app: ClusterApp) -> UpgradeShape | No
     return UpgradeShape(
         old, new, len(rollout.reached), len(apps.nodes()), [], rollout.is_back, rollout.reason, rollout.paused,
         rollout.waits, rollout.request, queued.name if queued is not None else "", list(rollout.reached),
+        only_warns=bool(nodes_awaiting_warning(apps, name)),
     )  # fmt: skip
 
 
