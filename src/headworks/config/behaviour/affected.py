@@ -22,7 +22,7 @@ from headworks.records.sql.text import tokens_of
 
 TOPIC = "topic "
 PLATFORM = "the platform"
-_COMPARISONS = frozenset({"<", ">", "=", "between", "in", "is", "like", "case"})
+_COMPARISON = re.compile(r"[-<>=!]*[<>=]|between|in|is|like|case")
 Selector = Callable[[PlatformSpec], list[str]]
 
 
@@ -189,7 +189,7 @@ def _queries_of(platform: PlatformSpec) -> Iterator[tuple[str, str]]:
 
 def compares(sql: str) -> bool:
     """Whether a query compares values."""
-    return any(token.casefold() in _COMPARISONS for token in tokens_of(sql))
+    return any(_COMPARISON.fullmatch(token.casefold()) for token in tokens_of(sql))
 
 
 def is_alert_rule(unit: UnitSpec) -> bool:

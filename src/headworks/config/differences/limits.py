@@ -7,20 +7,21 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from headworks.records.sql.syntax import KEYWORDS, NESTING_MAX, TOKEN
+from headworks.records.sql.syntax import KEYWORDS
+from headworks.records.sql.tokens import NESTING_MAX, TOKEN
 
 _OPERATORS = {">": 1, ">=": 1, "<": -1, "<=": -1}
 _OTHER_OPERATORS = {"=", "==", "!=", "<>", "isnull", "notnull", *KEYWORDS}
-_TOKEN = re.compile(rf'--[^\n]*|/\*|"[^"]*"|-[\d.]+|{TOKEN.pattern}', re.IGNORECASE)
+_SIGNED_TOKEN = re.compile(rf"-[\d.]+|{TOKEN.pattern}")
 
 
 class Limits:
     """The operands of a SQL condition's comparisons. A direction is 1 if a higher operand makes it true more often."""
 
     def __init__(self, condition: str) -> None:
-        words = (token if token.endswith("'") else token.lower() for token in _TOKEN.findall(condition))
-        self._tokens = [word for word in words if not word.startswith("--")]
-        is_understood = not {"case", "select", "/*"}.intersection(self._tokens)
+        words = (token if token.endswith("'") else token.lower() for token in _SIGNED_TOKEN.findall(condition))
+        self._tokens = [word for word in words if not (word.isspace() or word.startswith("--"))]
+        is_understood = not any(word in ("case", "select") or word.startswith("/*") for word in self._tokens)
         self._directions = dict(self._operands(range(len(self._tokens)), 1, 0)) if is_understood else {}
 
     def implies(self, other: Limits) -> bool:

@@ -18,23 +18,24 @@ from typing import Any, TypeVar
 from headworks.model.records.field_types import TEXT, FieldTypes
 from headworks.model.signals.device_values import NUMERIC, compared_number, example, is_placeholder, number_or_text
 from headworks.records.sql.functions import NUMERIC_AGGREGATES, TIME_WEIGHTED_AVG
+from headworks.records.sql.tokens import NESTING_MAX, scan
 
-_TOKEN = re.compile(
-    r"""'(?:[^']|'')*'|`(?:[^`]|``)*`|\[[^\]]*\]|[\d.]+e[-+]\d+|[\w$.]+|->>?(?:\s*-)?|\S""", re.IGNORECASE
-)
+_UNQUOTED = re.compile(r"[\w$.\x80-\U0010ffff]+")
 _INSERTED = re.compile(r"headworks_reading\(\d+, |/\*\*/\)")
-_ARITHMETIC = {"+", "-", "*", "/", "%"}
-_LOOSER = {"case", "and", "or", "not", "is", "in", "like", "glob", "between", "<", ">", "=", "&", "|", "~"}
+_ARITHMETIC = {"+", "-", "*", "/", "//", "%"}
+_LOOSER = {
+    *("case", "and", "or", "not", "is", "in", "like", "glob", "between"),
+    *("<", "<=", ">", ">=", "=", "==", "!=", "<>", "&", "|", "||", "<<", ">>", "~"),
+}
 _NUMBER_TYPES = {"real", "double", "float", "int", "integer", "bigint", "numeric", "decimal"}
-_NUMBER_BEFORE = re.compile(r"(?:^| )(?:[-+*/%]|[\d.]\S* [<>=!](?: [>=])?)$")
-_NUMBER_AFTER = re.compile(r"[-+*/%](?: |$)|(?:[<>=!](?: [>=])?|between (?:- )?[\d.]\S* and) (?:- )?[\d.]")
-NESTING_MAX = 100
+_NUMBER_BEFORE = re.compile(r"(?:^| )(?:[-+*/%]|//|[\d.]\S* [<>=!][>=]?)$")
+_NUMBER_AFTER = re.compile(r"(?:[-+*/%]|//)(?: |$)|(?:[<>=!][>=]?|between (?:- )?[\d.]\S* and) (?:- )?[\d.]")
 _T = TypeVar("_T")
 
 
 @dataclass
 class _Node:
-    """A token, or a pair of parentheses with its `children`."""
+    """A token, several that belong together, or a pair of parentheses with its `children`."""
 
     word: str
     start: int
@@ -128,16 +129,28 @@ def original_name(column: str) -> str:
 
 def _parse(sql: str) -> list[_Node]:
     stack = [_Node("", 0, 0, [])]
-    for token in _TOKEN.finditer(sql):
-        if token[0] == ")" and len(stack) > 1:
-            stack.pop().end = token.end()
-            continue
-        stack[-1].children.append(node := _Node(token[0].lower(), token.start(), token.end(), []))
+    for token in scan(sql):
+        siblings = stack[-1].children
+        node = _Node(token[0].lower(), token.start(), token.end(), [])
+        if node.word == ")" and len(stack) > 1:
+            stack.pop().end = node.end
+        elif siblings and _continues(siblings[-1], node):
+            siblings[-1].word += node.word
+            siblings[-1].end = node.end
+        else:
+            siblings.append(node)
         if node.word == "(":
             stack.append(node)
-            if len(stack) > NESTING_MAX:  # beyond the limit of SQLite's parser
+            if len(stack) > NESTING_MAX:
                 return []
     return stack[0].children
+
+
+def _continues(before: _Node, node: _Node) -> bool:
+    """A qualified name such as `records.probe` is one node, and so is an arrow with the sign of its index."""
+    if before.word in ("->", "->>"):
+        return node.word == "-"
+    return before.end == node.start and all(_UNQUOTED.fullmatch(part.word) for part in (before, node))
 
 
 def _aggregated(nodes: list[_Node]) -> Iterator[tuple[list[_Node], str]]:
@@ -168,7 +181,7 @@ def _nested(nodes: list[_Node]) -> Iterator[list[_Node]]:
         is_path = length > 1 and words[at + length - 2].startswith("->>") and words[at] != "("
         length = 2 if is_call else length
         before, after = " ".join(words[max(0, at - 3) : at]), " ".join(words[at + length : at + length + 6])
-        is_whole = not words[at + length].startswith(("->", "|")) and words[at - 1] not in ("|", ".")
+        is_whole = not words[at + length].startswith(("->", "|")) and words[at - 1] not in ("|", "||", ".")
         if (is_call or is_path) and is_whole and (_NUMBER_BEFORE.search(before) or _NUMBER_AFTER.match(after)):
             yield nodes[index : index + length]
         else:

@@ -19,8 +19,9 @@ from typing import NamedTuple
 from headworks.records.sql.advice import Remedy, advice
 from headworks.records.sql.aggregates import original_name
 from headworks.records.sql.state import without_counter_references
-from headworks.records.sql.syntax import KEYWORDS, TOKEN
+from headworks.records.sql.syntax import KEYWORDS
 from headworks.records.sql.text import normalized
+from headworks.records.sql.tokens import TOKEN, scan, words_of
 
 WATCHED_CHARS_MAX = 4000  # of a division with its operands, which its test repeats
 LABEL_CHARS_MAX = 80
@@ -47,7 +48,7 @@ class _Division(NamedTuple):
 
 def divides(sql: str) -> bool:
     """Whether a query has the operator `/`, whose result depends on the version of the file."""
-    return "/" in TOKEN.findall(normalized(sql))
+    return "/" in words_of(normalized(sql))
 
 
 def compilable(sql: str) -> str:
@@ -138,7 +139,7 @@ def _label(expression: str) -> str:
 def _divisions(sql: str) -> Iterator[_Division]:
     """The divisions at all levels of nesting."""
     levels: list[list[_Item]] = [[]]
-    for token in TOKEN.finditer(sql):
+    for token in scan(sql):
         item = _Item(token[0].lower(), *token.span())
         level = levels[-1]
         ends_case = item.word == "end" and len(levels) > 1 and level[0].word == "case" and _is_operand(level[-1].word)
@@ -147,7 +148,7 @@ def _divisions(sql: str) -> Iterator[_Division]:
         elif ends_case or (item.word == ")" and len(levels) > 1):
             yield from _divisions_among(levels.pop()[1:])
             levels[-1].append(_Item(_GROUP, level[0].start, item.end))
-        elif item.word != "/**/":
+        else:
             level.append(item)
     yield from _divisions_among(levels[0])
 

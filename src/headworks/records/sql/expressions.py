@@ -18,13 +18,12 @@ from typing import Any, NamedTuple, TypeAlias
 from headworks.model.records.field_types import BOOLEAN, FLOAT64, FRACTIONAL, INT64, TEXT, FieldType, decimal_type, fits
 from headworks.records.sql.functions import NUMERIC_AGGREGATES
 from headworks.records.sql.timestamps import TimeOperand, miscompares_datetime, time_operands
+from headworks.records.sql.tokens import words_of
 
 SUM_PRECISION = 38
 Node: TypeAlias = "str | tuple[Node, ...]"  # a token, or the content of parentheses or of CASE … END
 _NUMBER = re.compile(r"(?:\d+\.?\d*|\.\d+)(?:e[-+]?\d{1,4})?", re.ASCII)
-_TOKEN = re.compile(
-    rf"'(?:[^']|'')*'|`(?:[^`]|``)*`|\[[^\]]*\]|{_NUMBER.pattern}|[\w$\x80-\U0010ffff]+|->>?|[<>=!|]+|//|\S"
-)
+_LITERAL_PREFIX = re.compile(rf"{_NUMBER.pattern}|x(?=')", re.ASCII)
 _ARITHMETIC = {"+", "-", "*", "/", "//", "%"}
 _COMPARISONS = {"=", "==", "!=", "<>", "<", "<=", ">", ">=", "between", "in"}
 _PREDICATES = {*_COMPARISONS, "and", "or", "not", "is", "like", "glob", "regexp", "exists", "isnull", "notnull"}
@@ -73,7 +72,15 @@ class ColumnUsage(NamedTuple):
 
 
 def _tokens(sql: str) -> list[str]:
-    return _TOKEN.findall(sql.casefold())
+    """The case-folded words, in which `0x10`, `1_000` and `x'10'` are split after their prefix.
+
+    So `a = 0x10` compares `a` with a number, but `0x10 = a` does not. The results of released stages depend on that.
+    """
+    tokens = list[str]()
+    for word in words_of(sql.casefold()):
+        prefix = _LITERAL_PREFIX.match(word)
+        tokens += [prefix[0], *words_of(word[prefix.end() :])] if prefix else [word]
+    return tokens
 
 
 def _name(node: Node) -> str | None:

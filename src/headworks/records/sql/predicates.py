@@ -94,7 +94,7 @@ def _outline(text: str) -> str:
         word = token.lower()
         if closers and word == closers[-1]:
             closers.pop()
-        is_hidden = closers or token[0] in "'\"`[" or not token.isascii()
+        is_hidden = closers or token[0] in '"`[' or token.endswith("'") or not token.isascii()
         parts.append("#" * len(token) if is_hidden else word)
         if word in ("(", "case"):
             closers.append(")" if word == "(" else "end")

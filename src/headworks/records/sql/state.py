@@ -18,6 +18,7 @@ from itertools import pairwise
 from headworks.records.sql.clauses import terms_of
 from headworks.records.sql.latest import LATEST, LatestCall, LatestCalls
 from headworks.records.sql.text import quoted_name, tokens_of
+from headworks.records.sql.tokens import words_of
 
 PREVIOUS, LAST_OUTPUT = STATE_TABLES = ("previous", "last_output")
 COUNTER_DELTA = "counter_delta"
@@ -39,6 +40,11 @@ _SYNTAX = re.compile(
 def without_counter_references(column: str) -> str:
     """The name of a result column without an alias, as the user wrote its expression."""
     return re.sub(rf"{_COUNTER}\.\d+, ", "", column)
+
+
+def _case_folded(token: str) -> str:
+    """The content of a string or blob keeps its case."""
+    return token[0].casefold() + token[1:] if token.endswith("'") else token.casefold()
 
 
 def _has_misplaced_string(terms: list[str]) -> bool:
@@ -107,7 +113,7 @@ class StateReferences:
 
     def _counter(self, arguments: str) -> str:
         """A counter is named after its reading, so it survives edits to its limits and to the rest of the query."""
-        call = "".join(token if token[0] == "'" else token.strip().casefold() for token in tokens_of(arguments))
+        call = "".join(map(_case_folded, words_of(arguments)))
         terms = [*terms_of(call), ","]
         if not call or terms.count(",") > 3:
             self.problem = f"wrong number of arguments; write {_COUNTER_FORMS}"

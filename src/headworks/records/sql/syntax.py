@@ -8,19 +8,13 @@ Read next: `comparisons.py`, which chooses the operands.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Literal, NamedTuple, TypeAlias
 
-NESTING_MAX = 100  # beyond the limit of SQLite's parser
+from headworks.records.sql.tokens import NAME, NESTING_MAX, NUMBER, words_of
+
 Relation = Literal["order", "equality", "pattern"]
 Kind = Literal["column", "path", "number", "strings", "cast", "computed"]
-_NUMBER = re.compile(r"0x[\da-f_]+|(?:\d[\d_]*\.?[\d_]*|\.\d[\d_]*)(?:e[-+]?\d+)?", re.ASCII | re.IGNORECASE)
-_NAME = re.compile(r"`(?:[^`]|``)*`|\[[^\]]*\]|[\w$\x80-\U0010ffff]+")
-TOKEN = re.compile(
-    rf"/\*\*/|x?'(?:[^']|'')*'|(?a:{_NUMBER.pattern})|{_NAME.pattern}|\?\d+|->>?|<[<=>]|>[>=]|[=!]=|\|\||//|\S",
-    re.IGNORECASE,
-)
 KEYWORDS = {
     *("select", "distinct", "all", "as", "from", "join", "on", "where", "by", "having", "limit", "values"),
     *("and", "or", "not", "is", "in", "between", "like", "glob", "regexp", "escape", "case", "when", "then", "else"),
@@ -75,7 +69,7 @@ def _joined(parts: Sequence[Part]) -> str:
 
 def _parse(sql: str, adapt: Adapter) -> list[Part]:
     stack: list[list[Part]] = [[]]
-    for token in TOKEN.findall(sql):
+    for token in words_of(sql):
         word = token.lower()
         is_in_case = stack[-1][:1] == ["case"]
         if word in ("(", "case"):
@@ -88,18 +82,18 @@ def _parse(sql: str, adapt: Adapter) -> list[Part]:
         elif word == "end" and is_in_case and isinstance(stack[-1][-1], Expression):  # otherwise it is a column
             content = _reduced(stack.pop(), adapt)
             stack[-1].append(_case(content, adapt))
-        elif word != "/**/":
+        else:
             stack[-1].append(_atom(token))
     return _reduced(stack[0], adapt) if len(stack) == 1 else [sql]
 
 
 def _atom(token: str) -> Part:
     word = token.lower()
-    if _NUMBER.fullmatch(token):
+    if NUMBER.fullmatch(token):
         return Expression(token, "number")
     if token.endswith("'"):
         return Expression(token, "strings" if token.startswith("'") else "computed")
-    if word in KEYWORDS or word in _BINARY or not _NAME.fullmatch(token):
+    if word in KEYWORDS or word in _BINARY or not NAME.fullmatch(token):
         return word
     name = token[1:-1].replace("``", "`") if token[0] in "`[" else token
     return Expression(token, "column", name.casefold())

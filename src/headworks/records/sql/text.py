@@ -11,21 +11,17 @@ from __future__ import annotations
 import re
 from itertools import pairwise, takewhile
 
-_TOKEN = re.compile(
-    r"""--[^\r\n]*|/\*.*?(?:\*/|\Z)|'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|\w+|\s+|.""", re.DOTALL
-)
+from headworks.records.sql.tokens import TOKEN, is_comment
+
 _WORD = re.compile(r'"[\w%*]+"')  # a field with such a name would hardly be quoted
-_COMPARING = (["="], ["<", ">"], ["like"], ["glob"], ["in", "("])
+_COMPARING = (["="], ["=="], ["!="], ["<>"], ["<="], [">="], ["like"], ["glob"], ["in", "("])
 LONE_WINDOW_FUNCTION = "window functions such as `lag` see only the current record", "use `previous.NAME`"
 
 
 def tokens_of(sql: str) -> list[str]:
     """Tokenize, replacing comments and non-ASCII whitespace, as in pasted text, with plain spaces."""
-    tokens = _TOKEN.findall(sql.removeprefix("\ufeff"))
-    return [
-        " " if token.startswith(("--", "/*")) or (token.isspace() and not token.isascii()) else token
-        for token in tokens
-    ]
+    tokens = TOKEN.findall(sql.removeprefix("\ufeff"))
+    return [" " if is_comment(token) or (token.isspace() and not token.isascii()) else token for token in tokens]
 
 
 def _is_quoted(token: str) -> bool:

@@ -13,6 +13,7 @@ from headworks.model.signals.device_values import example
 from headworks.records.sql.advice import Remedy, advice
 from headworks.records.sql.functions import TIME_WEIGHTED_AVG
 from headworks.records.sql.text import tokens_of
+from headworks.records.sql.tokens import NUMBER
 from headworks.schedules.zones import zone_info
 from headworks.stage.notices import Notices
 from headworks.stage.windowing.window_grid import DAY_MS, WindowGrid
@@ -29,7 +30,8 @@ class SkippedPeriods:
     def __init__(self, sql: str, grid: WindowGrid) -> None:
         words = {token.casefold() for token in tokens_of(sql)}
         self._is_weighted = TIME_WEIGHTED_AVG in words
-        self._assumes_day_length = grid.length_ms == DAY_MS and not words.isdisjoint(_DAY_LENGTHS)
+        digits = {part for number in filter(NUMBER.fullmatch, words) for part in number.split(".")}
+        self._assumes_day_length = grid.length_ms == DAY_MS and not digits.isdisjoint(_DAY_LENGTHS)
         self._zone = grid.zone
         self._last_ends_ms = dict[bytes, int]()
         self._notices = Notices(more=advice("and {} more about windows", Remedy.READ_LOG))
