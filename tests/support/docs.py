@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -24,6 +25,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from support import warm_hw
 from support.processes import end, with_environment
 from support.waiting import TIMEOUT_S, wait_for
 
@@ -34,6 +36,7 @@ COMMAND_S = 170.0
 _FENCE = re.compile(r"^( *)(`{3,})([^`\n]*)\n(.*?)^\1\2 *$", re.MULTILINE | re.DOTALL)
 _COMMENT = re.compile(r"<!-- (.*?) -->\n\s*$")
 _EXIT = re.compile(r"\s+# exit code (\d+)$")
+_PLAIN_HW = re.compile(r"""hw (?:[\w ./:=@,+-]|'[^']*'|"[^"$`\\]*")*""")  # the shell would only split and unquote it
 _PATIENT = re.compile(  # safe to retry
     r"hw (?:--home \S+ )?(ps|logs|status|why|events|requests|next|graph|alert ls|values devices)\b"
 )
@@ -112,21 +115,29 @@ class Follower:
         )
         return done.stdout
 
+    def _shell(self, command: str) -> subprocess.CompletedProcess[bytes]:
+        """Run a command line, with stderr merged into stdout. A plain `hw` is forked, as by `Site.hw`."""
+        if _PLAIN_HW.fullmatch(command) and os.environ.get("PROGRAM_STARTS") != "all":
+            done = warm_hw.call(shlex.split(command)[1:], self.env, self.folder, COMMAND_S, merge_stderr=True)
+            if done is not None:
+                return done
+        return subprocess.run(
+            ["/bin/sh", "-c", command],
+            cwd=self.folder,
+            env=self.env,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=COMMAND_S,
+            check=False,
+        )
+
     def _run(self, command: str, printed: list[str]) -> None:
         code = int(match[1]) if (match := _EXIT.search(command)) else 0
         is_exact = bool(printed and "…" not in str(printed) and re.fullmatch(r"hw topic tail \S+ --raw", command))
 
         def once() -> bool:
-            done = subprocess.run(
-                ["/bin/sh", "-c", _EXIT.sub("", command)],
-                cwd=self.folder,
-                env=self.env,
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.STDOUT,
-                timeout=COMMAND_S,
-                check=False,
-            )
+            done = self._shell(_EXIT.sub("", command))
             text = done.stdout.decode("utf-8", "replace")
             assert done.returncode == code, f"exit code {done.returncode}, not {code}:\n{text}"
             assert (missing := unseen(printed, text)) is None, f"it does not print:\n{missing}\nbut:\n{text}"

@@ -42,10 +42,10 @@ _servers = list[tuple[socket.socket, subprocess.Popen[bytes]]]()  # none or one
 
 
 def call(
-    words: Sequence[str], env: Mapping[str, str], folder: Path, timeout_s: float
+    words: Sequence[str], env: Mapping[str, str], folder: Path, timeout_s: float, *, merge_stderr: bool = False
 ) -> subprocess.CompletedProcess[bytes] | None:
     """Run `hw` and wait, like `subprocess.run`, until all writers have closed its output."""
-    request = json.dumps([list(words), dict(env), str(folder)]).encode()
+    request = json.dumps([list(words), dict(env), str(folder), merge_stderr]).encode()
     if len(request) > REQUEST_MAX or not _lock.acquire(blocking=False):  # another thread waits for its call
         return None
     try:
@@ -146,10 +146,12 @@ def _compile(model: type[Any]) -> None:
 
 def _become(request: bytes, streams: Sequence[int]) -> None:
     """Adopt the caller's process settings."""
-    words, env, folder = json.loads(request)
+    words, env, folder, merge_stderr = json.loads(request)
     for number, given in enumerate(streams, 1):
         os.dup2(given, number)
         os.close(given)
+    if merge_stderr:
+        os.dup2(1, 2)
     os.chdir(folder)
     os.environ.clear()
     os.environ.update(env)
