@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 from headworks.model.records.field_types import TEXT, FieldTypes
 from headworks.model.signals.device_values import NUMERIC, compared_number, example, is_placeholder, number_or_text
 from headworks.records.sql.functions import NUMERIC_AGGREGATES, TIME_WEIGHTED_AVG
-from headworks.records.sql.tokens import NESTING_MAX, scan
+from headworks.records.sql.tokens import NESTING_MAX, NUMBER, scan
 
 _UNQUOTED = re.compile(r"[\w$.\x80-\U0010ffff]+")
 _INSERTED = re.compile(r"headworks_reading\(\d+, |/\*\*/\)")
@@ -150,6 +150,8 @@ def _continues(before: _Node, node: _Node) -> bool:
     """A qualified name such as `records.probe` is one node, and so is an arrow with the sign of its index."""
     if before.word in ("->", "->>"):
         return node.word == "-"
+    if node.word == "." or (before.word.endswith(".") and not NUMBER.fullmatch(before.word)):
+        return True
     return before.end == node.start and all(_UNQUOTED.fullmatch(part.word) for part in (before, node))
 
 

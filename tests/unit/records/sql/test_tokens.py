@@ -84,6 +84,8 @@ def test_every_form_of_equality_is_recognized(operator: str) -> None:
     ("expression", "operands"),
     [
         ("records.probe ->> 'a' * 2", ["records.probe ->> 'a'"]),
+        ("records.`p` ->> 'a' * 2", ["records.p ->> 'a'"]),
+        ("[records] . p ->> 'a' * 2", ["[records] . p ->> 'a'"]),
         ("probes ->> -1 >= 1.5e-3", ["probes ->> -1"]),
         ("4 // probe ->> 'a'", ["probe ->> 'a'"]),
         ("name || probe ->> 'a' > 1", []),
