@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from datetime import datetime
-from functools import cache
 from itertools import pairwise
 from zoneinfo import ZoneInfo
 
@@ -65,7 +64,6 @@ def overlap(start, end, period):
     return max(0, min(end, period.stop) - max(start, period.start))
 
 
-@cache
 def held_spans(readings, hold_ms, gaps):
     spans = []
     for (start, value), (following, _) in pairwise([*readings, (math.inf, None)]):
@@ -75,20 +73,31 @@ def held_spans(readings, hold_ms, gaps):
     return spans
 
 
-def reference_cell(spec, readings, period, gaps):
-    """The value, the covered milliseconds, and the guesses about a counter."""
+def reference_cells(spec, readings, periods, gaps):
+    """For each period: the value, the covered milliseconds, and the guesses about a counter."""
     good = [reading for reading in readings if not math.isnan(reading[1])]
-    spans = held_spans(readings, spec.hold_ms, tuple(gaps))
-    if spec.kind == "increase" and spec.hold_s:
-        spans = [(start, end, 0) for (start, _), (end, _) in pairwise(good) if end - start <= spec.hold_ms]
-    spans = [span for span in spans if span[0] < period.stop and span[1] > period.start]
+    spans, steps = held_spans(readings, spec.hold_ms, gaps), []
+    if spec.kind == "increase":
+        steps = counter_steps(sorted(set(good)), spec.resets, spec.rollover, spec.max_rate, spec.hold_ms)
+        if spec.hold_s:
+            spans = [(start, end, 0) for (start, _), (end, _) in pairwise(good) if end - start <= spec.hold_ms]
+    starts = [time for (_, before), (time, value) in pairwise(good) if value and not before]
+    return [
+        reference_cell(spec, period, good=good, spans=spans, steps=steps, starts=starts, gaps=gaps)
+        for period in periods
+    ]
+
+
+def reference_cell(spec, period, *, good, spans, steps, starts, gaps):
+    first_ms, stop_ms = period.start, period.stop
+    spans = [span for span in spans if span[0] < stop_ms and span[1] > first_ms]
     held = [(overlap(start, end, period), value) for start, end, value in spans if overlap(start, end, period)]
     held_ms = sum(length for length, _ in held)
-    clipped = [(max(start, period.start), min(end, period.stop)) for start, end, _ in spans]
+    clipped = [(max(start, first_ms), min(end, stop_ms)) for start, end, _ in spans]
     covered_ms = held_ms - sum(overlap(start, end, gap) for start, end in clipped for gap in gaps)
-    inside = [value for time, value in good if time in period]
+    inside = [value for time, value in good if first_ms <= time < stop_ms]
     if spec.kind == "increase":
-        shares, guesses = counter_shares(spec, tuple(sorted(set(good))), period)
+        shares, guesses = counter_shares(spec, steps, period)
         return sum(shares) if shares or held else None, covered_ms, guesses
     if not (held or inside):
         return None, covered_ms, set()
@@ -102,14 +111,16 @@ def reference_cell(spec, readings, period, gaps):
         "last": values[-1],
         "sum": sum(inside),
         "count": len(inside),
-        "starts": sum(1 for (_, before), (time, value) in pairwise(good) if time in period and value and not before),
+        "starts": sum(1 for time in starts if first_ms <= time < stop_ms),
     }
     return results[spec.kind], covered_ms, set()
 
 
-def counter_shares(spec, readings, period):
+def counter_shares(spec, steps, period):
     shares, guesses = [], set()
-    for start, end, increase, guess in counter_steps(readings, spec.resets, spec.rollover, spec.max_rate, spec.hold_ms):
+    for start, end, increase, guess in steps:
+        if end < period.start or start > period.stop:
+            continue
         if overlap(start, end, period):
             guesses |= {guess} - {""}
         if not spec.hold_s or spec.resets or start == end:
@@ -128,7 +139,6 @@ def counter_shares(spec, readings, period):
     return shares, guesses
 
 
-@cache
 def counter_steps(readings, resets, rollover, max_rate, hold_ms):
     def is_possible(rise, ms):
         return rise >= 0 and (max_rate is None or rise <= max(ms, 1000) / 1000 * max_rate)

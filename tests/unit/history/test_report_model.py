@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import re
 from collections import Counter
+from itertools import product
 
 import pytest
 from msgspec.structs import replace
@@ -22,7 +23,7 @@ from support.reports import (
     local,
     measure,
     readings_by_key,
-    reference_cell,
+    reference_cells,
     report_of,
 )
 from support.sizes import slow_except
@@ -85,11 +86,11 @@ def test_cells_equal_the_reference(history, monkeypatch, seed):
 
 
 def assert_equal_to_reference(cells, rows, measures, gaps):
-    for spec in measures:
-        by_key = readings_by_key(rows, spec)
-        for cell in cells:
-            period = range(cell["time"], cell["until"])
-            value, covered_ms, guesses = reference_cell(spec, by_key[cell["key"]], period, gaps)
+    for spec, key in product(measures, sorted({cell["key"] for cell in cells})):
+        of_key = [cell for cell in cells if cell["key"] == key]
+        periods = [range(cell["time"], cell["until"]) for cell in of_key]
+        expected = reference_cells(spec, readings_by_key(rows, spec)[key], periods, gaps)
+        for cell, period, (value, covered_ms, guesses) in zip(of_key, periods, expected, strict=True):
             assert cell[spec.name] == pytest.approx(value, abs=1e-6), (spec, cell)
             assert (cell[f"{spec.name}_coverage"] or 0) == covered_ms * 10_000 // len(period) / 10_000, (spec, cell)
             if spec.kind == "increase":
