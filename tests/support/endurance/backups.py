@@ -6,15 +6,25 @@ import shutil
 from random import Random
 
 from support.endurance.world import World
+from support.restic_repository import password_of, weaken_key
 from support.waiting import wait_for
 
 KEY = "backup.admin.password"
 
 
 def back_up(world: World, node: str) -> None:
+    is_first = not any(world.settings.repository.glob("*/config"))
     wait_for(lambda: world.hw(node, "backup").code == 0, "a complete backup of the running platform")
+    if is_first:
+        _weaken_new_key(world, node)
     if not world.settings.kit.exists():
         store_kit(world, node)
+
+
+def _weaken_new_key(world: World, node: str) -> None:
+    """Otherwise key derivation takes most of the time of each backup and restore."""
+    (config,) = world.settings.repository.glob("*/config")
+    weaken_key(config.parent, password_of(world.machines[node].home))
 
 
 def store_kit(world: World, node: str) -> None:
@@ -25,6 +35,7 @@ def rotate_key(world: World, random: Random, node: str) -> None:
     back_up(world, node)
     world.hw(node, "secret", "rotate", KEY).good()
     store_kit(world, node)
+    _weaken_new_key(world, node)
     if random.random() < 0.5:
         world.hw(node, "backup", "--revoke").good()
 
