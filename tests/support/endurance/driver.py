@@ -25,6 +25,7 @@ from support.waiting import wait_for
 
 RECOVERY_S = 150.0
 POLL_S = 1.0
+STEP_S = 3.0  # with POLL_S, less than the interval of the Modbus source, so that a step skips no poll
 HOLD_S = 5.0  # how long the platform works under all faults of a round
 TICKS = ("main/tick", "field/tick")
 TIMED_OUT_ROLLOUT = re.compile(r"node \S+ runs (\S+) \S+ instead of (\S+): .*(?:exceeded|timed out)")
@@ -173,7 +174,9 @@ class Driver:
         The operator learns of a condition only from its alert.
         """
         world = self._world
-        alerted = [each for each in self._watcher.current() if each.id in world.receiver.open_alerts]
+        conditions = self._watcher.current()
+        alerted = [each for each in conditions if each.id in world.receiver.open_alerts]
+        only_missed_input = {each.id.partition(":")[0] for each in conditions} == {"stage-missed"}
         self._reported |= set(alerted)
         for condition in alerted:
             node = condition.node or SERVER
@@ -192,6 +195,8 @@ class Driver:
                 self._dead_letters.update(workloads.take_dead_letters(world, node, topic))
         if any(condition.kind == "process" or condition.id == "offsite:damage" for condition in alerted):
             world.advance(HOUR)  # these describe past events, and expire
+        elif only_missed_input and world.passed_s > self._before[1]:  # a round's first jump would excuse losses
+            world.advance(STEP_S)  # the warning expires 30 seconds after the last miss
         for node in world.machines:
             for unit in world.units(node):
                 if unit["kind"] == "task" and unit["found"] == "failed":
