@@ -29,6 +29,7 @@ from support.debian_programs import fetched, unpacked
 from support.node_topics import WRITER, lines
 from support.postgresql import program
 from support.recovery_steps import follow_manual
+from support.restic_repository import password_of, weaken_key
 from support.tidy import ROOT
 from support.waiting import wait_for
 
@@ -256,7 +257,10 @@ def test_one_command_recovers_a_server_whose_user_has_another_id(tmp_path: Path,
         preinstall(kit, lost)
         lost.run("/opt/kit/boot.sh && install -d -o headworks -m 777 /srv/repository")
         lost.run(f"echo 'backup: {{to: /srv/repository}}' >> {PLATFORM} && hw apply {PLATFORM}")
-        lost.run("hw store put /user/plan saved && hw backup && hw backup --kit > /srv/kit && systemctl stop headworks")
+        lost.run("hw store put /user/plan saved && hw backup")
+        (keys,) = lost.root.glob("srv/repository/**/keys")
+        weaken_key(keys.parent, password_of(lost.root / HOME))
+        lost.run("hw backup --kit > /srv/kit && systemctl stop headworks")
         shutil.copytree(lost.root / "srv", new.root / "srv", dirs_exist_ok=True)
         new.run(f"useradd --uid 4321 --user-group --home-dir /{HOME} headworks && chown -R headworks /srv/repository")
         for options in ("", "--replace"):
