@@ -11,6 +11,7 @@ import pytest
 from headworks.client import Client
 from headworks.config.recipes.definitions import read_definitions
 from headworks.operations.services.replicated import health
+from support import postgresql
 from support.cli import Site
 from support.etcd import program
 from support.machines import machines, power_off
@@ -22,11 +23,15 @@ from support.waiting import wait_for
 SLOW_S = 400
 SYNCHRONOUS = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'"
 Cluster = dict[str, Site]
+WRITERS, ROWS_PER_CONNECTION = 2, 5  # connecting costs far more CPU time than an insert
 # Appends the number of each acknowledged row to a file.
 WRITER = """\
-psql -Xqw "$DATABASE_URL" -c "CREATE TABLE IF NOT EXISTS orders (id serial)" || exit
-while sleep "$2"; do
-    id=$(psql -XAqtw "$DATABASE_URL" -c "INSERT INTO orders DEFAULT VALUES RETURNING id") && echo "$id" >>"$1"
+{psql} -Xqw "$DATABASE_URL" -c "CREATE TABLE IF NOT EXISTS orders (id serial)" || exit
+while true; do
+    for _ in {rows}; do
+        sleep {pause_s}
+        echo "INSERT INTO orders DEFAULT VALUES RETURNING id;"
+    done | {psql} -XAqtw -v ON_ERROR_STOP=1 "$DATABASE_URL" >>{log}
 done
 """
 
@@ -76,17 +81,19 @@ def await_sync(node: Site) -> None:
 
 def start_writer(node: Site, pause_ms: int = 100) -> Path:
     script, log = node.root / "writer.sh", node.root / "acknowledged"
-    script.write_text(WRITER)
+    psql = postgresql.program("psql")  # Debian's wrapper on the PATH would start Perl each time
+    rows = " ".join(map(str, range(ROWS_PER_CONNECTION)))
+    script.write_text(WRITER.format(psql=psql, rows=rows, pause_s=pause_ms / 1000, log=log))
     log.touch()
-    command = f"[sh, {script}, {log}, '{pause_ms / 1000}']"
-    unit = f"command: {command}, ready: spawned, bind: [db], node: any, instances: 2, {QUICK}"
+    unit = f"command: [sh, {script}], ready: spawned, bind: [db], node: any, instances: {WRITERS}, {QUICK}"
     deploy(node, "shop", f"services: {{writer: {{{unit}}}}}").good()
     return log
 
 
 def await_rows(log: Path) -> None:
-    count = len(log.read_text().split())
-    wait_for(lambda: len(log.read_text().split()) > count + 5, "further writes", timeout_s=SLOW_S)
+    """Wait for more rows than the open connections can write, which proves that new connections work too."""
+    count = len(log.read_text().split()) + WRITERS * ROWS_PER_CONNECTION
+    wait_for(lambda: len(log.read_text().split()) > count, "further writes", timeout_s=SLOW_S)
 
 
 def check_rows(node: Site, log: Path) -> None:
