@@ -43,6 +43,21 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield nodes
 
 
+@pytest.fixture(scope="module")
+def _deployed_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with three_servers(tmp_path_factory.mktemp("programs")) as nodes:
+        keys = "nodes: [a, b, c], settings: {wal_keep_size: 16MB, min_wal_size: 32MB}"
+        apply(nodes["a"], free_ports(12), keys, ", max_slot_wal_keep_size: 32MB")
+        yield nodes
+
+
+@pytest.fixture
+def shared_cluster(_deployed_cluster: Cluster) -> Cluster:
+    """Three members that are in sync and keep little WAL. Any of them may be the primary."""
+    await_sync(_deployed_cluster["a"])
+    return _deployed_cluster
+
+
 @pytest.mark.slow
 def test_a_service_converted_to_replication_keeps_its_data_and_passwords(cluster: Cluster) -> None:
     (a, b, c), port = cluster.values(), free_ports(24)
@@ -141,19 +156,6 @@ def test_a_primary_without_a_standby_acknowledges_no_commit(cluster: Cluster) ->
 
 
 @pytest.mark.slow
-def test_a_hung_postmaster_is_replaced(cluster: Cluster) -> None:
-    apply(cluster["a"], free_ports(12), "nodes: [a, b, c]")
-    log = start_writer(cluster["b"])
-    await_rows(log)
-    node = cluster[primary(cluster["b"])]
-    postmaster = psutil.Process(int(query(node, "SELECT split_part(pg_read_file('postmaster.pid'), E'\\n', 1)")[0]))
-    postmaster.suspend()
-    wait_for(lambda: not postmaster.is_running(), "the end of the postmaster", timeout_s=SLOW_S)
-    await_sync(node)
-    check_rows(node, log)
-
-
-@pytest.mark.slow
 def test_the_primary_outlives_the_quorum_of_the_store(cluster: Cluster) -> None:
     node = cluster["a"]
     apply(node, free_ports(12), "nodes: [a, b, c]", ", keep_slots: barman")
@@ -171,16 +173,27 @@ def test_the_primary_outlives_the_quorum_of_the_store(cluster: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_a_standby_without_its_wal_is_copied_again(cluster: Cluster) -> None:
-    node = cluster["a"]
-    settings = "settings: {wal_keep_size: 16MB, min_wal_size: 32MB}"
-    apply(node, free_ports(12), f"nodes: [a, b, c], {settings}", ", max_slot_wal_keep_size: 32MB")
-    cluster["c"].hw("stop", "db", timeout_s=SLOW_S).good()
+def test_a_standby_without_its_wal_is_copied_again(shared_cluster: Cluster) -> None:
+    node = shared_cluster["a"]
+    standby = next(name for name in "cb" if name != primary(node))
+    shared_cluster[standby].hw("stop", "db", timeout_s=SLOW_S).good()
     query(node, "CREATE TABLE kept (id int)", "postgres")
     for number in range(8):
         query(node, f"INSERT INTO kept VALUES ({number}); SELECT pg_switch_wal()", "postgres")
     query(node, "CHECKPOINT", "postgres")
-    cluster["c"].hw("start", "db", timeout_s=SLOW_S).good()
+    shared_cluster[standby].hw("start", "db", timeout_s=SLOW_S).good()
     await_sync(node)
-    assert "has already been removed" in cluster["c"].hw("logs", "db", "-n", "1000").out
-    assert on_member(node, "c", "SELECT count(*) FROM kept") == ["8"]
+    assert "has already been removed" in shared_cluster[standby].hw("logs", "db", "-n", "1000").out
+    assert on_member(node, standby, "SELECT count(*) FROM kept") == ["8"]
+
+
+@pytest.mark.slow
+def test_a_hung_postmaster_is_replaced(shared_cluster: Cluster) -> None:
+    log = start_writer(shared_cluster["b"])
+    await_rows(log)
+    node = shared_cluster[primary(shared_cluster["b"])]
+    postmaster = psutil.Process(int(query(node, "SELECT split_part(pg_read_file('postmaster.pid'), E'\\n', 1)")[0]))
+    postmaster.suspend()
+    wait_for(lambda: not postmaster.is_running(), "the end of the postmaster", timeout_s=SLOW_S)
+    await_sync(node)
+    check_rows(node, log)
