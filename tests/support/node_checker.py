@@ -32,7 +32,7 @@ release: "{release}"
 env: {{BEATS: {root}/beats, NOTES: {root}/notes}}
 services:
   {witness}:
-    command: [python3, -IS, witness.py]
+    command: [python, -IS, witness.py]
     node: every
     ready: spawned
     restart: {{backoff_max: 1s}}
@@ -40,7 +40,7 @@ services:
 """
 SERVICE = """
   {name}:
-    command: [python3, -IS, beats.py, "1e9"]
+    command: [python, -IS, beats.py, "1e9"]
     node: any
     exclusive: true
     lease: 3s
@@ -50,7 +50,7 @@ SERVICE = """
 """
 TASK = """
   {name}:
-    command: [python3, -IS, beats.py, "0.05"]
+    command: [python, -IS, beats.py, "0.05"]
     node: any
     trigger: {{every: 1s, missed: all, overlap: buffer_all}}
 """
