@@ -42,7 +42,8 @@ def test_the_lowest_versions_work(tmp_path: Path) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     python = str(tmp_path / "env/bin/python")
     env = {name: value for name, value in os.environ.items() if name not in SIZES}
-    install = [python, "-m", "pip", "install", "-q", "-e"]
+    env.pop("PYTHONDONTWRITEBYTECODE", None)
+    install = [python, "-m", "pip", "install", "-q", "--no-compile", "-e"]  # few modules are ever imported
     extras = ",".join(project["optional-dependencies"].keys() - DEVELOPMENT_EXTRAS)
     for command in (
         [sys.executable, "-m", "venv", str(tmp_path / "env")],

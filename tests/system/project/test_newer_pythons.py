@@ -48,10 +48,12 @@ def python(version: str, folder: Path) -> str:
 def test_a_newer_python_works(version: str, tmp_path: Path) -> None:
     programs = tmp_path / "env/bin"
     env = {name: value for name, value in os.environ.items() if name not in SIZES}
+    env.pop("PYTHONDONTWRITEBYTECODE", None)
+    install = [str(programs / "python"), "-m", "pip", "install", "-q", "--no-compile"]  # few modules are ever imported
     env |= {"PATH": f"{programs}:{os.environ['PATH']}", "HEADWORKS_HOME": str(tmp_path / "home")}
     for command, folder in (
         ([python(version, tmp_path / "python"), "-m", "venv", str(tmp_path / "env")], ROOT),
-        ([str(programs / "python"), "-m", "pip", "install", "-q", "-c", "constraints.txt", ".[modbus,test]"], ROOT),
+        ([*install, "-c", "constraints.txt", ".[modbus,test]"], ROOT),
         (["sh", "-c", USE], tmp_path),
         ([str(programs / "python"), "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/unit"], ROOT),
     ):
