@@ -43,6 +43,7 @@ def test_the_lowest_versions_work(tmp_path: Path) -> None:
     python = str(tmp_path / "env/bin/python")
     env = {name: value for name, value in os.environ.items() if name not in SIZES}
     env.pop("PYTHONDONTWRITEBYTECODE", None)
+    env["TEST_GATE"] = "1"  # the model tests run all their seeds in their own shard
     install = [python, "-m", "pip", "install", "-q", "--no-compile", "-e"]  # few modules are ever imported
     extras = ",".join(project["optional-dependencies"].keys() - DEVELOPMENT_EXTRAS)
     for command in (

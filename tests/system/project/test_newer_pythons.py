@@ -49,6 +49,7 @@ def test_a_newer_python_works(version: str, tmp_path: Path) -> None:
     programs = tmp_path / "env/bin"
     env = {name: value for name, value in os.environ.items() if name not in SIZES}
     env.pop("PYTHONDONTWRITEBYTECODE", None)
+    env["TEST_GATE"] = "1"  # the model tests run all their seeds in their own shard
     install = [str(programs / "python"), "-m", "pip", "install", "-q", "--no-compile"]  # few modules are ever imported
     env |= {"PATH": f"{programs}:{os.environ['PATH']}", "HEADWORKS_HOME": str(tmp_path / "home")}
     for command, folder in (
