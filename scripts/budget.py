@@ -24,9 +24,10 @@ CORES = 2
 GATE_S = 25 * 60
 SHARD_S = 20 * 60
 OVERHEAD_S = 5 * 60  # installation, downloads, collection, and idle cores at the end of a pool
-GATE_CPU_S_MAX = CORES * (GATE_S - OVERHEAD_S)
+SLOWDOWN_MAX = 2  # the gate must also fit on a machine that is this much slower than the one that recorded the costs
+GATE_CPU_S_MAX = CORES * (GATE_S - OVERHEAD_S) // SLOWDOWN_MAX
 SHARD_CPU_S_MAX = CORES * (SHARD_S - OVERHEAD_S)
-MEASURED_CPU_S_MAX = CORES * GATE_S  # without the overhead, which leaves room for noise
+MEASURED_CPU_S_MAX = CORES * GATE_S // SLOWDOWN_MAX  # without the overhead, which leaves room for noise
 COMPARABLE_CPU_S = 2.0  # cheaper files say little about the speed of a machine
 FILES_SHOWN = 5
 

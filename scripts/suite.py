@@ -183,7 +183,9 @@ class Suite:
         source = self.source(file)
         if re.search(r"^pytestmark = .*mark\.slow", source, re.MULTILINE):
             return []
-        functions = [node for node in ast.parse(source).body if isinstance(node, ast.FunctionDef)]
+        functions = [
+            node for node in ast.parse(source).body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        ]
         return [
             function.name
             for function in functions
