@@ -8,18 +8,21 @@ import re
 import shutil
 import signal
 import socket
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import psycopg
 import pytest
 
 from headworks.config.recipes.pins import read_pins
+from headworks.operations.offsite.shipping import locked
 from support import conda, seaweedfs
 from support.cables import cables
 from support.cli import SLEEPER, Site, site
 from support.ports import free_port
 from support.processes import started
 from support.recipes import IDLE, database, environment_of, service_site
-from support.restic_repository import create_repository_for, upload_repository
+from support.restic_repository import create_repository, create_repository_for, password_of, upload_repository
 from support.waiting import wait_for
 
 MANUAL = "every: 36500d, keep_for: 36500d"
@@ -65,6 +68,19 @@ def test_scheduled_backups_to_s3_survive_an_outage_of_the_store() -> None:
         here.hw("restore", str(kit)).good()
         with psycopg.connect(url) as db:
             assert db.execute("table t").fetchall() == [("during the outage",)]
+
+
+def test_revoking_kits_waits_for_a_backup_in_progress() -> None:
+    with service_site() as here, ThreadPoolExecutor() as threads:
+        here.up(f"backup: {{to: {here.root / 'repository'}, {MANUAL}}}\n")
+        create_repository(here.root / "repository", "earlier", password_of(here.home))
+        here.hw("backup", "--kit").good()
+        with locked(here.home, "backup") as lock:
+            revocation = threads.submit(here.hw, "backup", "--revoke")
+            waiter = re.compile(rf"-> .*:{os.fstat(lock).st_ino} ")
+            wait_for(lambda: revocation.done() or waiter.search(Path("/proc/locks").read_text()), "the command")
+            assert not revocation.done()
+        assert "removed 1 earlier key" in revocation.result().good().out
 
 
 def test_a_lost_slot_and_a_damaged_repository_are_noticed() -> None:

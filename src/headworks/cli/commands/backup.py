@@ -163,8 +163,10 @@ def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
         _print_kit(cli, home, offsite)
     elif options["revoke"]:
         from headworks.operations.offsite.keys import revoke_earlier_kits
+        from headworks.operations.offsite.shipping import locked
 
-        count = revoke_earlier_kits(home, offsite)
+        with locked(home, "backup", progress):  # restic removes a key only from a repository that is not in use
+            count = revoke_earlier_kits(home, offsite)
         cli.show({"schema": "hw.revoked/1", "keys": count}, lambda *_: [f"removed {pluralize(count, 'earlier key')}"])
     elif options["list"]:
         from headworks.operations.offsite.fetching import catalog_of
