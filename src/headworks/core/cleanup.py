@@ -67,6 +67,15 @@ def log_bytes_max(sizes: Iterable[int], excess: int, least: int) -> int:
     return max(allowed, least)
 
 
+def tightened_bytes_max(sizes: Iterable[int], excess: int, least: int, current: float) -> int:
+    """Like `log_bytes_max`, for logs that are already limited to `current`. Truncation cannot free their unread output.
+
+    For example, a log is limited to 20 MB, but takes 35 MB with its backlog. A limit of 25 MB would seem to free 10 MB
+    and change nothing, so the new limit is 10 MB.
+    """
+    return log_bytes_max((int(min(size, current)) for size in sizes), excess, least)
+
+
 def next_check_s(used: int, before: int, passed_s: float, limit: int, took_s: float) -> float:
     """Seconds until the next measurement; fewer if the disk fills quickly. `before` is the usage `passed_s` ago."""
     per_s = (used - before) / passed_s if passed_s > 0 else 0.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from headworks.core.cleanup import Removable, excess_bytes, log_bytes_max, next_check_s, to_remove
+from headworks.core.cleanup import Removable, excess_bytes, log_bytes_max, next_check_s, tightened_bytes_max, to_remove
 
 
 def thing(kind: str, name: str, at: float, size: int = 10) -> Removable:
@@ -39,6 +39,13 @@ def test_only_long_logs_are_truncated(sizes: list[int], excess: int) -> None:
 
 def test_a_truncated_log_keeps_a_minimum_size() -> None:
     assert log_bytes_max([100, 100], 1000, 30) == 30
+
+
+def test_a_backlog_does_not_keep_the_limit_of_logs_from_falling() -> None:
+    assert tightened_bytes_max([35], 10, 2, current=20) == 10
+    assert tightened_bytes_max([35], 10, 2, current=float("inf")) == 25
+    assert tightened_bytes_max([35, 5], 10, 2, current=20) == 10, "the shorter log keeps its output"
+    assert tightened_bytes_max([35], 30, 2, current=20) == 2
 
 
 def test_a_rapidly_filling_disk_is_checked_sooner() -> None:

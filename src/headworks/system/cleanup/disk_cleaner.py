@@ -124,7 +124,7 @@ class DiskCleaner:
         ]
         names = [candidate.name for candidate in deleted]
         if excess > 0 and logs:
-            allowed = min(cleanup.log_bytes_max(logs, excess, OUTPUT_BYTES_MIN), self.output_bytes_max)
+            allowed = cleanup.tightened_bytes_max(logs, excess, OUTPUT_BYTES_MIN, self.output_bytes_max)
             excess -= sum(max(0, used - int(allowed)) for used in logs)
             names += ["old output"] if math.isinf(self.output_bytes_max) else []
             self._trim_output(allowed, self.limit)
