@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 # The highest format that each version reads. The next version keeps that of the latest release until it adds a setting
 # that older versions must not ignore.
-FORMATS = {"0.1.0": 3, "0.2.0": 4, "0.3.0": 5, "0.4.0": 6, "0.5.0": 7, "0.6.0": 7}
+FORMATS = {"0.1.0": 3, "0.2.0": 4, "0.3.0": 5, "0.4.0": 6, "0.5.0": 7, "0.6.0": 8}
 FORMAT = FORMATS["0.1.0"]
 LATEST_FORMAT = max(FORMATS.values())
 CHUNKED_FORMAT = 2  # the first format with chunked entries of any size
