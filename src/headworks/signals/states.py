@@ -24,6 +24,7 @@ from headworks.model.alarms.rules import RuleSpec
 from headworks.model.label_selectors import fits_labels
 from headworks.model.signals.device_readings import HEARTBEAT_S, DeviceUpdate, LatestRecord, LatestRecords, SourceStatus
 from headworks.model.signals.devices import DeviceState, Labels
+from headworks.model.signals.validity import ON_CHANGE, UNKNOWN, Timing
 from headworks.signals.intervals import (
     SCORE_MAX,
     TRANSIT_S,
@@ -93,6 +94,10 @@ class StageDevices:
         self._learned_s = None
         self.find_overdue()
 
+    def collected_keys(self) -> set[str]:
+        """The devices that the source still reads. It excludes those that were removed from its list."""
+        return {record.key for record in self.latest if not self._predates_run(record)}
+
     def device_keys(self) -> Iterable[str]:
         """Including devices that do not respond, and whose failed polls a query drops."""
         unreachable = (key for key, fault in self.status.faults.items() if fault.is_unreachable)
@@ -134,6 +139,14 @@ class StageDevices:
         if (quality := quality_of(records[-1])) != "good":
             return DeviceHealth("bad", f"the latest reading has {quality} quality", interval_s)
         return DeviceHealth("good", "", interval_s)
+
+    def timing(self, key: str) -> Timing:
+        """The kind of a device's signals."""
+        records = self.records(key)
+        if interval_s := self._interval_s(records):
+            return Timing("sampled", interval_s, self._tolerated_s(interval_s))
+        is_switch = bool(records) and all(map(_is_switch, records))
+        return ON_CHANGE if self.settings.interval_s < 0 or self.status.reports_changes or is_switch else UNKNOWN
 
     def is_outdated(self, record: LatestRecord, now_s: float) -> bool:
         """Whether a device has stopped sending one kind of message, although it may still send others."""

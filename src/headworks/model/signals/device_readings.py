@@ -12,6 +12,8 @@ from itertools import islice
 
 import msgspec
 
+from headworks.model.signals.validity import Recovery
+
 PATH = "/v1/self/stage/devices"
 RECORDS_MAX, BYTES_MAX = 50_000, 16 << 20  # of one stage
 RECORD_BYTES_MAX, KEY_BYTES_MAX = 64 << 10, 1000
@@ -52,6 +54,8 @@ class SourceStatus(msgspec.Struct, frozen=True, omit_defaults=True):
     started_s: float = 0.0
     connected_s: float = 0.0  # the start, or the end of the last outage
     device_count: int = 0  # of a polled source
+    recovery: Recovery = "none"  # of the outage that ended at `connected_s`
+    is_stopped: bool = False  # the run's last report
 
     @property
     def is_subscription(self) -> bool:

@@ -1,0 +1,57 @@
+"""The kinds of signals, and which readings are valid. Pure. Read next: `headworks/signals/`.
+
+These definitions are in `model/` because the SQL of stages needs them too. Each pattern is valid in Python, DuckDB and
+Arrow, so that rows and columns are judged alike.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import Any, Literal, NamedTuple
+
+from headworks.model.signals.device_values import PLACEHOLDERS
+
+QUALITY = "quality"  # the field that rates the other fields of its record
+Quality = Literal["good", "uncertain", "bad"]
+SignalKind = Literal["sampled", "on_change", "unknown"]
+# What a source has received, after an outage, of the messages that it missed: none, all of them with their time of
+# arrival, or all of them with the device's time.
+Recovery = Literal["none", "values", "history"]
+
+# A word may be followed by a cause, as in `BadNotConnected`, `Bad_Stale` and `bad (timeout)`, but not in `badge`.
+_CAUSE = r"([^a-z].*)?"
+BAD_PATTERN = rf"^\s*(?i:bad|invalid|error|fault|failed|stale|offline|not connected|comm fail(ure)?){_CAUSE}$"
+UNCERTAIN_PATTERN = rf"^\s*(?i:uncertain|questionable|suspect|doubtful){_CAUSE}$"
+# What devices and historians write in place of a value while they have none. In lower case.
+OUTAGE_MARKERS = PLACEHOLDERS | {"bad", "bad input", "comm fail", "i/o timeout", "intf shut", "no data", "scan off"}
+_BAD, _UNCERTAIN = re.compile(BAD_PATTERN), re.compile(UNCERTAIN_PATTERN)
+_QUALITY_CHARS_MAX = 200
+
+
+class Timing(NamedTuple):
+    """The kind of a signal. A sampled one has an interval, and is overdue `hold_s` after a reading."""
+
+    kind: SignalKind
+    interval_s: float = 0.0
+    hold_s: float = 0.0
+
+
+ON_CHANGE, UNKNOWN = Timing("on_change"), Timing("unknown")
+
+
+def quality_named(value: Any) -> Quality:
+    """The meaning of a record's `quality` field. Numeric codes differ between vendors, so they count as good."""
+    return _quality_of_text(value[:_QUALITY_CHARS_MAX]) if type(value) is str else "good"
+
+
+@lru_cache(256)
+def _quality_of_text(text: str) -> Quality:
+    if _BAD.match(text):
+        return "bad"
+    return "uncertain" if _UNCERTAIN.match(text) else "good"
+
+
+def is_outage_marker(value: Any) -> bool:
+    """Whether a value stands for "no valid reading", such as Home Assistant's `unavailable`."""
+    return type(value) is str and value.strip().lower() in OUTAGE_MARKERS
