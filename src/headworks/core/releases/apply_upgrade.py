@@ -26,7 +26,7 @@ from headworks.core.releases.deployed_apps import from_files, release_of, releas
 from headworks.core.releases.release_tasks import run_once
 from headworks.core.releases.upgrade_gate import is_stopped, still_serving, tasks_done, unready_services
 from headworks.core.releases.upgrade_waves import changed_units, units_in_wave, waves
-from headworks.core.releases.upgrades import begin_queued, name_of, start_tasks, units_of_wave
+from headworks.core.releases.upgrades import begin_queued, name_of, reject, start_tasks, units_of_wave
 from headworks.core.supervision.operator_requests import prune_closed, stop
 from headworks.model import actions as a
 from headworks.model.cluster.assignments import BY
@@ -90,6 +90,7 @@ def roll_back(draft: Draft, decision: a.RollBack, now: Now) -> None:
     failed, previous = (name_of(draft, decision.app, number) for number in (rollout.new, rollout.old))
     text = f"rolling back {decision.app} from {failed} to {previous}: {decision.reason}"
     record_event(draft, "UpgradeFailed", decision.app, now, text, release=failed, reason=decision.reason)
+    reject(draft, decision.app, rollout.new, rollout.old)
     _update_rollout(draft, deployment, is_back=True, reason=decision.reason, paused="")
     enter_wave(draft, a.EnterWave(decision.app, max(-1, rollout.wave - 1)), now)
 

@@ -27,7 +27,7 @@ from headworks.core.draft import (
     put_request,
     record_event,
 )
-from headworks.core.releases import upgrade_gate
+from headworks.core.releases import release_history, upgrade_gate
 from headworks.core.releases.deployed_apps import release_of, units_of
 from headworks.core.releases.release_tasks import run_once
 from headworks.core.releases.upgrade_waves import changed_units, waves
@@ -69,7 +69,7 @@ def requested(draft: Draft, event: UpgradeRequested, now: Now) -> None:
     put_request(draft, request)
     if (release := event.release or release_of(draft, app, event.number)) is not None:
         release = msgspec.structs.replace(release, outcome="", reason="", ended_at=None, warning=msgspec.UNSET)
-        put_release(draft, msgspec.structs.replace(release, request=request.id))
+        put_release(draft, msgspec.structs.replace(release, request=request.id, restored=msgspec.UNSET))
     if deployment.rollout is not None:
         _queue(draft, deployment, event, now)
     elif event.is_back:
@@ -85,6 +85,15 @@ def requested(draft: Draft, event: UpgradeRequested, now: Now) -> None:
         _begin(draft, deployment, rollout, now)
     else:
         _begin(draft, deployment, Rollout(deployment.current, event.number, request.id, counted_at=now.steady), now)
+
+
+def reject(draft: Draft, app: str, number: int, restored: int) -> None:
+    """Record that a release is rejected, with those between it and the restored one."""
+    active = release_history.local_history(draft, app).active
+    skipped = active[active.index(restored) + 1 :] if restored in active else ()
+    for rejected in {number, *skipped} - {restored}:
+        if (release := release_of(draft, app, rejected)) is not None:
+            put_release(draft, msgspec.structs.replace(release, restored=restored))
 
 
 def _begin(draft: Draft, deployment: Deployment, rollout: Rollout, now: Now) -> None:

@@ -25,6 +25,14 @@ ASKED_BACK, CANCELLED = "asked by ", "cancelled by "  # prefixes of the reason f
 Outcome = Literal["", "released", "rolled back"]
 
 
+class Trial(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A service that has yet to pass the smoke tests of a release (`core/releases/trials.py`)."""
+
+    fallback: int = 0  # the last release in which it was verified; 0: a failure only raises an alert
+    started_at: float | None = None  # steady; when its first run began, unless it has been stopped since
+    failure: str = ""  # of a run after the deployment
+
+
 class Release(msgspec.Struct, frozen=True):
     """A version of an app. Its content is immutable."""
 
@@ -45,6 +53,8 @@ class Release(msgspec.Struct, frozen=True):
     keep: int = 0  # the number of good releases to retain, from its app.yaml
     installation: Installation | msgspec.UnsetType = msgspec.UNSET  # unless it is plain
     warning: str | msgspec.UnsetType = msgspec.UNSET  # of its last upgrade, about sources and secrets
+    trials: dict[str, Trial] | msgspec.UnsetType = msgspec.UNSET  # by full unit name; all other units are verified
+    restored: int | msgspec.UnsetType = msgspec.UNSET  # if it was rejected: the release that replaced it, or 0
 
     @property
     def id(self) -> str:
