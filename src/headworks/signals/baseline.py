@@ -12,6 +12,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from headworks.model.signals.device_readings import CONNECTING
 from headworks.signals.readings import quality_of
 from headworks.signals.states import StageDevices
 
@@ -63,6 +64,8 @@ class Comparison:
         if stage.header.source != baseline.kind:
             return None  # a new source
         if outage := stage.outage(problem, now_s):
+            if outage == CONNECTING:
+                return Shortfall("starting", "has not finished connecting")
             return Shortfall("lost", f"no longer delivers readings: {outage}")
         status, delivering = stage.status, _delivering(stage)
         self._unconfirmed -= delivering

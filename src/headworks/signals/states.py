@@ -22,7 +22,14 @@ from msgspec.structs import replace
 from headworks.foundation.durations import span
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.label_selectors import fits_labels
-from headworks.model.signals.device_readings import HEARTBEAT_S, DeviceUpdate, LatestRecord, LatestRecords, SourceStatus
+from headworks.model.signals.device_readings import (
+    FROZEN_S,
+    STOPPED,
+    DeviceUpdate,
+    LatestRecord,
+    LatestRecords,
+    SourceStatus,
+)
 from headworks.model.signals.devices import DeviceState, Labels
 from headworks.model.signals.validity import ON_CHANGE, UNKNOWN, Timing
 from headworks.signals.intervals import (
@@ -39,7 +46,6 @@ from headworks.signals.intervals import (
 from headworks.signals.labels import TopicLabels, field_labels
 from headworks.signals.readings import SHAPES_MAX, is_discrete, quality_of
 
-FROZEN_S = 2.5 * HEARTBEAT_S
 SILENT_TOGETHER_MIN = 3  # devices whose silence is blamed on a common cause, such as a frozen broker
 SILENT_SPREAD = 1.5  # intervals between their last messages, at most
 _UNKNOWN = SourceStatus()  # of a stage that has kept running through an update
@@ -118,7 +124,7 @@ class StageDevices:
     def outage(self, problem: str | None, now_s: float) -> str:
         """Why all devices are disconnected, if they are. `problem` is the stage's, or None if it does not run."""
         if problem is None:
-            return "the stage is not running"
+            return STOPPED
         if self.header.status is not None and now_s - self.header.sent_s > FROZEN_S:
             return "the stage is not responding"
         return problem or self.status.outage
@@ -146,7 +152,8 @@ class StageDevices:
         if interval_s := self._interval_s(records):
             return Timing("sampled", interval_s, self._tolerated_s(interval_s))
         is_switch = bool(records) and all(map(_is_switch, records))
-        return ON_CHANGE if self.settings.interval_s < 0 or self.status.reports_changes or is_switch else UNKNOWN
+        reports_changes = self.status.reports_changes and not self.status.may_drop_records
+        return ON_CHANGE if self.settings.interval_s < 0 or reports_changes or is_switch else UNKNOWN
 
     def is_outdated(self, record: LatestRecord, now_s: float) -> bool:
         """Whether a device has stopped sending one kind of message, although it may still send others."""

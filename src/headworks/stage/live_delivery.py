@@ -12,6 +12,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from headworks.connector_api.declaration import COMMIT_INTERVAL_S
+from headworks.model.signals.device_readings import CONNECTING
 from headworks.model.stage.positions import Position
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Ends
@@ -46,15 +47,24 @@ class LiveSourceDelivery(Delivery):
 
     def report_devices(self) -> None:
         """Send the source's status and the new records. The gaps that a filter leaves say nothing about a device."""
-        status = self._live_source.status()
+        source = self._live_source
+        status, (connected_s, recovery) = source.status(), source.connection
         self.feed.observe(
             replace(
                 status,
-                outage=self.progress.problem or status.outage,
+                outage=self.progress.problem or status.outage or ("" if connected_s else CONNECTING),
+                connected_s=connected_s,
+                recovery=recovery,
+                may_drop_records=self._may_filter and not status.reports_changes,
                 reports_changes=status.reports_changes or self._may_filter,
-                delay_s=status.delay_s + max(0.0, self._live_source.interval_s - COMMIT_INTERVAL_S),
+                delay_s=status.delay_s + max(0.0, source.interval_s - COMMIT_INTERVAL_S),
             )
         )
+        self.feed.send()
+
+    def report_stop(self) -> None:
+        """Send the last records, once the delivery's thread has ended."""
+        self.feed.stop()
         self.feed.send()
 
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:

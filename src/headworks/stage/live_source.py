@@ -15,11 +15,13 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
+from typing import NamedTuple
 
 from headworks.connector_api.registry import commit_interval_s
 from headworks.errors import Error, Refused
 from headworks.foundation.durations import span
 from headworks.model.signals.device_readings import SourceStatus
+from headworks.model.signals.validity import Recovery
 from headworks.model.stage.positions import Position
 from headworks.stage.interface import Backlog, Batch
 from headworks.stage.kafka.topics import OffsetPositions
@@ -40,6 +42,13 @@ _new_record = partial(tuple.__new__, Record)  # twice as fast as `Record(…)`
 def malformed(record: Record, reason: str) -> Record:
     """Mark a received record as a dead letter."""
     return record._replace(headers=((MALFORMED, reason.encode()),))
+
+
+class Connection(NamedTuple):
+    """The monotonic time from which a source has been collecting, or 0, and what it regained of the outage before."""
+
+    since_s: float = 0.0
+    recovery: Recovery = "none"
 
 
 class LiveSource:
@@ -66,6 +75,8 @@ class LiveSource:
         self._held_bytes, self._commit_at = 0, -inf
         has_device_time = "time" in dict(route.spec.fields) or route.spec.payload_format == "influx"
         has_device_time |= bool(re.search(r"\bas\s+\W?time\b", route.spec.sql, re.IGNORECASE))
+        self.has_device_time = has_device_time
+        self.connection = Connection()  # subclasses replace it, with a time before its first record
         self._queue = DrainedQueue(route) if self.has_sender_queue and not has_device_time else None
 
     @property

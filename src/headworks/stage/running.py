@@ -94,6 +94,9 @@ def run_stage(stopping: PollableEvent, before_start: Callable[[], None] = lambda
     deadline = time.monotonic() + END_S
     for thread in threads:
         thread.join(max(0.0, deadline - time.monotonic()))
+    for delivery, thread in zip(deliveries, threads, strict=True):
+        if isinstance(delivery, LiveSourceDelivery) and not (thread.is_alive() or delivery.has_crashed):
+            delivery.report_stop()
     incidents.flush()
     return _exit_status(deliveries)
 

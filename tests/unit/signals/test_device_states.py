@@ -347,3 +347,23 @@ def test_the_shortcuts_for_a_subscription_change_no_device(tmp_path: Path, keys:
         return views
 
     assert history(has_fixed_fields=True) == history(has_fixed_fields=False)
+
+
+def test_a_feed_reports_when_collection_resumed_and_what_was_recovered(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+
+    def after(gap_s: float, **status: Any) -> tuple[float, str, float]:
+        plant.now_s += gap_s
+        plant.feed.observe(SourceStatus(**status))
+        plant.report()
+        reported = plant.table.stages[STAGE].status
+        return reported.connected_s, reported.recovery, reported.lost_s
+
+    assert after(3, connected_s=1001) == (1001, "none", 1001)
+    assert after(1, connected_s=1003.5, recovery="history") == (1003.5, "history", 1001), "between two reports"
+    assert after(96, connected_s=1003.5, recovery="history") == (1098, "values", 1001), "the stage was frozen"
+    after(1, connected_s=1100.5, outage="the topic is unavailable")
+    assert after(1, connected_s=1101.5, recovery="history") == (1101.5, "none", 1101.5), "the weaker of two"
+    plant.feed.stop()
+    plant.report()
+    assert plant.table.stages[STAGE].status.is_stopped and plant.table.outage(STAGE)

@@ -18,6 +18,8 @@ PATH = "/v1/self/stage/devices"
 RECORDS_MAX, BYTES_MAX = 50_000, 16 << 20  # of one stage
 RECORD_BYTES_MAX, KEY_BYTES_MAX = 64 << 10, 1000
 HEARTBEAT_S = 10.0  # the longest time between updates
+FROZEN_S = 2.5 * HEARTBEAT_S  # a stage that is silent for longer has not been collecting
+CONNECTING, STOPPED = "the source has not connected yet", "the stage is not running"  # outages
 
 
 class Cadence(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -56,6 +58,8 @@ class SourceStatus(msgspec.Struct, frozen=True, omit_defaults=True):
     device_count: int = 0  # of a polled source
     recovery: Recovery = "none"  # of the outage that ended at `connected_s`
     is_stopped: bool = False  # the run's last report
+    lost_s: float = 0.0  # the end of the last outage whose messages were not recovered
+    may_drop_records: bool = False  # `reports_changes` is set only because the stage filters
 
     @property
     def is_subscription(self) -> bool:

@@ -24,6 +24,7 @@ from headworks.model.signals.device_readings import SourceStatus
 from headworks.native import event_loop
 from headworks.records.typed_records import types_header
 from headworks.stage.interface import Preview
+from headworks.stage.live_source import Connection
 from headworks.stage.missed_input import PollSchedule
 from headworks.stage.open_files import raise_file_limit
 from headworks.stage.polling.lines import DeviceState, PolledLine, lines_of
@@ -66,6 +67,7 @@ class PolledSource(BackgroundSource):
         _prepare_loop()
         schedule = self._schedule
         self._rounds_due.clear()
+        self.connection = Connection(time.monotonic())
         self.count_restart_gap(schedule.every_s, len(self._states))
         try:
             async with asyncio.TaskGroup() as tasks:

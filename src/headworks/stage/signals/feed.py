@@ -18,11 +18,13 @@ from msgspec.structs import replace
 
 from headworks.errors import Error
 from headworks.model.signals.device_readings import (
+    FROZEN_S,
     HEARTBEAT_S,
     KEY_BYTES_MAX,
     PATH,
     RECORD_BYTES_MAX,
     RECORDS_MAX,
+    STOPPED,
     Cadence,
     DeviceReceipt,
     DeviceUpdate,
@@ -30,12 +32,14 @@ from headworks.model.signals.device_readings import (
     LatestRecords,
     SourceStatus,
 )
+from headworks.model.signals.validity import Recovery
 from headworks.signals.intervals import after_gap, message_gap_s
 from headworks.streams.log.record_batch import Record
 from headworks.unit.calls import Endpoint, call_once
 
 TIMEOUT_S, RETRY_S = 2.0, 1.0
 SILENCE_FRACTION = 0.1  # heartbeats slow down as a silence grows, so that each device is found overdue in time
+UNNOTICED_S = 2.0  # for which records may have been arriving before `observe` notices that an outage has ended
 _NO_CADENCE = Cadence()
 _decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -57,6 +61,9 @@ class DeviceFeed:
         self._active_at = now_s = clock()
         self._status = SourceStatus(started_s=now_s, connected_s=now_s)
         self._sent_status: SourceStatus | None = None
+        self._observed_at = now_s
+        self._source_connected_s = 0.0
+        self._reconnection: Recovery | None = None  # of a new connection, until the outage is over
 
     def add(self, records: Sequence[Record]) -> None:
         """Note records that the topic has stored."""
@@ -90,11 +97,33 @@ class DeviceFeed:
         return shape
 
     def observe(self, status: SourceStatus) -> None:
-        """Note the source's current status."""
-        connected_s = self._status.connected_s
-        if self._status.outage and not status.outage:
-            self._active_at = connected_s = self._clock()
-        self._status = replace(status, started_s=self._status.started_s, connected_s=connected_s)
+        """Note the source's current status, whose `connected_s` and `recovery` describe its own connection.
+
+        A connection may survive an outage of the topic or a freeze of this process. Its messages are then only late.
+        """
+        previous, now_s = self._status, self._clock()
+        was_interrupted = bool(previous.outage) or now_s - self._observed_at > FROZEN_S
+        self._observed_at = now_s
+        if status.connected_s > self._source_connected_s:
+            self._source_connected_s = status.connected_s
+            self._reconnection = "none" if self._reconnection == "none" else status.recovery
+        connected_s, recovery, lost_s = previous.connected_s, previous.recovery, previous.lost_s
+        if not status.outage and self._reconnection is not None:
+            connected_s, recovery = self._source_connected_s, self._reconnection
+            lost_s = connected_s if recovery == "none" else lost_s
+            self._reconnection = None
+            self._active_at = now_s
+        elif not status.outage and was_interrupted:
+            connected_s, recovery = max(connected_s, now_s - UNNOTICED_S), "values"
+            self._active_at = now_s
+        self._status = replace(
+            status, started_s=previous.started_s, connected_s=connected_s, recovery=recovery, lost_s=lost_s
+        )
+
+    def stop(self) -> None:
+        """Make the next update the last one, and let `send` try at once."""
+        self._status = replace(self._status, outage=STOPPED, is_stopped=True)
+        self._retry_at = 0.0
 
     def update_after(self, number: int) -> DeviceUpdate:
         """The records that a receiver lacks if it has those up to `number`."""

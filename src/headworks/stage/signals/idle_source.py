@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import time
+
 from headworks.model.signals.device_readings import SourceStatus
-from headworks.stage.live_source import LiveSource
+from headworks.stage.live_source import Connection, LiveSource
+from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 
 
 class IdleSource(LiveSource):
     """See `LiveSource`. It is healthy, and delivers nothing."""
+
+    def __init__(self, route: Route) -> None:
+        super().__init__(route)
+        self.connection = Connection(time.monotonic())
 
     @property
     def advice(self) -> str:

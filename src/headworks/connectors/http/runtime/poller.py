@@ -10,7 +10,7 @@ from headworks.connectors.http.runtime.pages import PagedPoll
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.durations import duration
 from headworks.model.signals.device_readings import SourceStatus
-from headworks.stage.live_source import LiveSource, malformed
+from headworks.stage.live_source import Connection, LiveSource, malformed
 from headworks.stage.missed_input import PollSchedule
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
@@ -47,6 +47,7 @@ class HttpPoller(LiveSource):
             self.count_restart_gap(self._schedule.every_s)
             self.missed.skipped(self._schedule.advance(), self._schedule.every_s, is_reported=bool(self.warning))
             poll = self._poll = self._new_poll()
+        requested_s = time.monotonic()
         try:
             records = poll.read_page()
         except Unavailable as error:
@@ -57,6 +58,8 @@ class HttpPoller(LiveSource):
             return []
         except Refused as error:
             records = [malformed(Record(None, poll.body, (), time.time_ns() // 1_000_000), error.message)]
+        if self._outage != "":
+            self.connection = Connection(requested_s)
         self._outage = ""
         if not records and not self.is_holding:
             self.note = ""  # empty polls commit nothing, and must not count as a gap after a restart

@@ -34,7 +34,7 @@ from headworks.host.stage_workers import ADDRESSES_VARIABLE, inherited_listeners
 from headworks.model.stage.positions import Position
 from headworks.native import event_loop
 from headworks.stage.interface import Backlog
-from headworks.stage.live_source import LiveSource
+from headworks.stage.live_source import Connection, LiveSource
 from headworks.stage.missed_input import Cause
 from headworks.stage.open_files import raise_file_limit
 from headworks.stage.route import Route
@@ -97,6 +97,8 @@ class WebhookSource(LiveSource):
     # --- the delivery's thread
 
     def open(self) -> list[int]:
+        if not self.connection.since_s:
+            self.connection = Connection(time.monotonic())
         if self._server.ident is None:
             raise_file_limit()
             self._listeners = _open_listeners()
@@ -126,6 +128,7 @@ class WebhookSource(LiveSource):
 
     def close(self) -> None:
         """See `Source`. Uncommitted records are dropped, because their senders get status 503."""
+        self.connection = Connection()
         with self._changed:
             for submission in self._writing + self._queued:
                 submission.is_stored.set_result(False)

@@ -126,6 +126,7 @@ class MqttConnection:
         self._uncompleted: list[int] = []  # of QoS 2
         self._fingerprints: list[tuple[int, bool]] = []
         self._size_bytes = self._batch_records = self._batch_bytes = 0
+        self.has_received_qos_0 = False  # brokers do not queue such messages
         self.saturation = Saturation()
         self.gaps = PacketIdGaps()
         self.bursts = Bursts(int(address.options.get("broker_queue", BROKER_QUEUE)))
@@ -284,6 +285,7 @@ class MqttConnection:
             if packet_id:
                 packet_ids.append(packet_id)
                 self._fingerprints.append((hash((packet_id, key, payload)), is_resent))
+        self.has_received_qos_0 |= len(packet_ids) < len(messages)
         if packet_ids:
             self.gaps.observe(packet_ids)
             self.bursts.received(len(packet_ids), self.saturation.batch_idle_s)

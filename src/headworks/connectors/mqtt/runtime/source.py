@@ -20,11 +20,12 @@ from headworks.connectors.mqtt.declaration import BROKER_QUEUE, filters_in, with
 from headworks.connectors.mqtt.runtime.connection import QOS_0_WARNING, MqttConnection, new_client_id
 from headworks.errors import Error
 from headworks.model.signals.device_readings import SourceStatus
+from headworks.model.signals.validity import Recovery
 from headworks.model.stage.home import StageHome
 from headworks.model.stage.positions import Position
 from headworks.native.machine import machine_id
 from headworks.stage import memory
-from headworks.stage.live_source import BATCH_RECORDS_MAX, LiveSource
+from headworks.stage.live_source import BATCH_RECORDS_MAX, Connection, LiveSource
 from headworks.stage.missed_input import Cause
 from headworks.stage.positions.writer import fetch_home
 from headworks.stage.route import Route
@@ -77,7 +78,8 @@ class MqttSource(LiveSource):
         try:
             if self._connection is None:
                 self._connection = MqttConnection(self._address, self._session["client"], is_persistent=True)
-                self._subscribe(self._connection)
+                connecting_s = time.monotonic()
+                self.connection = Connection(connecting_s, self._subscribe(self._connection))
                 self._has_subscribed = True
             if (linger_s := self._linger_until - time.monotonic()) > 0:
                 time.sleep(linger_s)
@@ -86,6 +88,8 @@ class MqttSource(LiveSource):
         except Error:
             self.close()
             raise
+        if self._connection.has_received_qos_0 and not self._session.get("unqueued"):
+            self._store(unqueued="1")
         self._report_duplicates(self._connection)
         self.missed.add(Cause.DROPPED_BY_BROKER, self._connection.gaps.take_missing())
         if bursts := self._connection.bursts.take_count():
@@ -126,8 +130,10 @@ class MqttSource(LiveSource):
     def sender_blocked_at(self) -> float:
         return inf if self._connection is None else self._connection.window.full_at
 
-    def _subscribe(self, connection: MqttConnection) -> None:
+    def _subscribe(self, connection: MqttConnection) -> Recovery:
+        """Returns what the session has kept. A broker queues a message only if it was also published with QoS 1."""
         session = self._session
+        was_queueing = int(session.get("qos") or 1) and not session.get("unqueued")
         previous = filters_in(session["filter"], session.get("also", "")) if session.get("filter") else []
         is_resumed = connection.connect()
         if previous and not is_resumed and self._qos:
@@ -141,8 +147,11 @@ class MqttSource(LiveSource):
             if topics not in self._filters:
                 connection.unsubscribe(topics)
         self.warning = QOS_0_WARNING.format(self._address.shown) if qos < self._qos else ""
-        self._store(filter=self._address.resource, also=self._extra_filters, qos="" if qos else "0")
+        self._store(filter=self._address.resource, also=self._extra_filters, qos="" if qos else "0", unqueued="")
         log.info("subscribed to %s as %s", self._address.shown, self._session["client"])
+        if not (is_resumed and qos and was_queueing):
+            return "none"
+        return "history" if self.has_device_time else "values"
 
     def _store(self, **fields: str) -> None:
         self._session |= fields
@@ -171,6 +180,7 @@ class MqttSource(LiveSource):
         return records[:count]
 
     def close(self) -> None:
+        self.connection = Connection()
         if self._connection is not None:
             self._connection.close()
             self._connection = None

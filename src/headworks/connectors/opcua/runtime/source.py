@@ -29,6 +29,7 @@ from headworks.native import event_loop
 from headworks.records.event_order import ORDER_HEADER
 from headworks.records.typed_records import types_header
 from headworks.stage.interface import Preview
+from headworks.stage.live_source import Connection
 from headworks.stage.missed_input import Cause, PollSchedule
 from headworks.stage.route import Route
 from headworks.stage.signals.background_source import BackgroundSource, first_few
@@ -61,6 +62,7 @@ class OpcUaSource(BackgroundSource):
             self.missed,
             on_updates=self._on_updates,
             on_time=None if self._sample_s else self._on_server_time,
+            on_connection=self._on_connection,
         )
         self._server_clock, self._server_offset_ms = ClockOffsets(0.0), 0
         self._delay_s = self._subscription.delay_s
@@ -94,6 +96,11 @@ class OpcUaSource(BackgroundSource):
             now_ms = time.time_ns() // 1_000_000
             self.emit([record for row in rows if (record := row.record(now_ms))])
             await asyncio.sleep(schedule.due_at - time.monotonic())
+
+    def _on_connection(self, connection: Connection) -> None:
+        """Samples cannot be taken afterwards."""
+        is_sampled_late = self._sample_s and connection.recovery == "history"
+        self.connection = connection._replace(recovery="values") if is_sampled_late else connection
 
     def _on_updates(self, updates: list[Update], age_s: float) -> None:
         now_ms = time.time_ns() // 1_000_000 - int(age_s * 1000)

@@ -32,6 +32,7 @@ from headworks.connectors.opcua.runtime.variables import Variable, subtree_varia
 from headworks.errors import Unavailable
 from headworks.foundation.durations import backoff_s
 from headworks.model.stage.specs import Address
+from headworks.stage.live_source import Connection
 from headworks.stage.missed_input import Cause, MissedInput
 
 CHECK_S = 5.0
@@ -62,9 +63,11 @@ class OpcUaSubscription:
         *,
         on_updates: Callable[[list[Update], float], None],
         on_time: Callable[[datetime], None] | None,
+        on_connection: Callable[[Connection], None] = lambda _: None,
     ) -> None:
         self._address, self._missed = address, missed
         self._on_updates, self._on_time = on_updates, on_time
+        self._on_connection = on_connection
         self.variables = variables
         self.problem, self._failures = "", 0  # of the connection
         self.revisions = Revisions()
@@ -91,6 +94,7 @@ class OpcUaSubscription:
     async def _use(self, session: OpcUaSession) -> None:
         """Receive until the session is lost. An interruption ends with a message, not with a new connection."""
         self._session = session
+        self._on_connection(Connection(time.monotonic()))
         self._publishing = PublishLoop(session, self._on_changes)
         self._items = MonitoredItems(session, self._publishing.add)
         self._browse_at = 0.0
@@ -116,12 +120,14 @@ class OpcUaSubscription:
                 async with asyncio.timeout(remaining_s):
                     await asyncio.sleep(RESUME_RETRY_S)  # a server that is stopping may still accept connections
                     await self._session.resume()
+                resumed_s = time.monotonic()
                 await self._publishing.recover()
             except FAILURES as error:
                 if not is_interruption(error):
                     return False
                 self._session.drop_connection()
             else:
+                self._on_connection(Connection(resumed_s, "history"))  # the queued changes have their own times
                 return True
         return False
 
