@@ -52,6 +52,7 @@ nav:
       - devices/list-files.md
       - devices/mqtt.md
       - devices/mosquitto.md
+      - devices/redis.md
       - devices/http.md
       - devices/csv.md
       - devices/live-sources.md

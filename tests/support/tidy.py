@@ -55,7 +55,7 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
     "urllib3": "src/headworks/foundation/http_session.py",
     "kazoo": "src/headworks/store/zookeeper",
     "etcd3": "src/headworks/store/etcd",
-    "redis": "src/headworks/values/redis",
+    "redis": ("src/headworks/values/redis", "src/headworks/connectors/redis/runtime/connection.py"),
     "confluent_kafka": "src/headworks/streams/kafka/",
 }
 

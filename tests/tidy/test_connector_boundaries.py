@@ -29,6 +29,10 @@ OTHER_MEANINGS = {
         *("config/building/host_checks.py", "config/building/policies.py", "host/smoke_tests/"),  # SQL probes
         *("config/importers/crontab.py", "config/reading/confinement.py", "operations/machine/"),  # the program
     ),
+    "redis": (  # the engine of live values, and its extra
+        *("values/", "config/building/values.py", "system/unit_data/unit_data.py", "system/health/platform.py"),
+        "extras.py",
+    ),
     "sqlite": ("config/building/policies.py", "host/smoke_tests/"),  # SQL probes
     "parquet": ("config/recipes/backup_task.py", "operations/offsite/attachments.py"),  # backups on S3
 }

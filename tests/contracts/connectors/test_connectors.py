@@ -19,7 +19,7 @@ import psycopg
 import pyarrow.parquet as pq
 import pytest
 
-from headworks.connector_api.registry import SOURCES, TARGETS, parse_address
+from headworks.connector_api.registry import SCHEMES, SOURCES, parse_address
 from headworks.errors import Conflict, Unavailable
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import StageSpec
@@ -32,6 +32,7 @@ from support.broker_server import running
 from support.listed_source import ListedSource, deliver
 from support.ports import own_folder
 from support.postgresql import postgresql
+from support.redis import Server, redis_server
 from support.routes import source_at, target_at
 from support.stages import catch_up, produce, values
 from support.waiting import wait_for
@@ -40,23 +41,26 @@ ADDRESSES = {
     "topic": "{name}",
     "kafka": "kafka://{remote}/{name}",
     "postgresql": "{postgresql}?table={name}",
+    "redis": "{redis}?stream={name}",
     "sqlite": "sqlite:{directory}/{name}.db?table={name}",
     "parquet": "parquet:{directory}/{name}",
     "s3": "parquet:s3://{s3_login}@lake/{name}?endpoint={s3}&partition=date",
 }
-each_source = pytest.mark.parametrize("source_kind", [kind for kind in SOURCES if SOURCES[kind].replayable])
-each_target = pytest.mark.parametrize("target_kind", [kind for kind in TARGETS if TARGETS[kind].scheme.slots])
+KINDS = [kind for kind, scheme in SCHEMES.items() if not scheme.is_encrypted]  # TLS has its own tests
+each_source = pytest.mark.parametrize("source_kind", [k for k in KINDS if k in SOURCES and SOURCES[k].replayable])
+each_target = pytest.mark.parametrize("target_kind", [kind for kind in KINDS if SCHEMES[kind].slots])
 
 
 class Endpoint:
     """A topic, table or directory of records `{"n": NUMBER}`, accessed without its connector."""
 
-    def __init__(self, kind: str, servers: Mapping[str, str], cleanup: ExitStack) -> None:
+    def __init__(self, kind: str, servers: Mapping[str, Any], cleanup: ExitStack) -> None:
         self.name, self._cleanup = f"t{uuid.uuid4().hex[:8]}", cleanup
         self.address = ADDRESSES[kind].format(name=self.name, s3_login=seaweedfs.LOGIN, **servers)
         self._parsed = parse_address(self.address)
         self._broker = servers["remote" if kind == "kafka" else "local"]
-        self.source_address = self.address if self._parsed.in_kafka else f"{self.address}&by=n"
+        self._redis: Server = servers["redis_server"]
+        self.source_address = f"{self.address}&by=n" if SCHEMES[kind].is_database else self.address
 
     def _sql(self, statement: str) -> list[Any]:
         driver = sqlite3 if self._parsed.kind == "sqlite" else psycopg
@@ -69,6 +73,8 @@ class Endpoint:
             with connect(self._broker) as client, suppress(Conflict):
                 client.create_topic(self.name, 1, {})
             produce(self._broker, self.name, [{"n": number} for number in numbers])
+        elif self._parsed.kind == "redis":
+            self._redis.run_all(f"xadd {self.name} * n {number}" for number in numbers)
         else:
             self._sql(f"create table if not exists {self.name} (n integer primary key)")
             self._sql(f"insert into {self.name} values {','.join(f'({number})' for number in numbers)}")
@@ -76,6 +82,8 @@ class Endpoint:
     def numbers(self) -> list[int]:
         if self._parsed.in_kafka:
             return [value["n"] for value in values(self._broker, self.name)]
+        if self._parsed.kind == "redis":
+            return [int(fields["n"]) for fields in self._redis.entries(self.name)]
         if self._parsed.kind == "parquet":
             return list(pq.read_table(self._parsed.place)["n"].to_pylist())
         if self._parsed.kind == "s3":
@@ -94,18 +102,20 @@ Endpoints = Callable[[str], Endpoint]
 
 
 @pytest.fixture(scope="module")
-def servers() -> Iterator[dict[str, str]]:
+def servers() -> Iterator[dict[str, Any]]:
     with (
         running(own_folder()) as local,
         running(own_folder()) as remote,
         postgresql() as server,
         seaweedfs.running() as s3,
+        redis_server() as redis,
     ):
-        yield {"local": local.address, "remote": remote.address, "postgresql": server.url("plant"), "s3": s3}
+        addresses = {"local": local.address, "remote": remote.address, "postgresql": server.url("plant"), "s3": s3}
+        yield {**addresses, "redis": redis.url, "redis_server": redis}
 
 
 @pytest.fixture
-def endpoints(servers: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Endpoints]:
+def endpoints(servers: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Endpoints]:
     for name, value in (("BOOTSTRAP", servers["local"]), ("APP", "main"), ("UNIT", f"s{uuid.uuid4().hex[:8]}")):
         monkeypatch.setenv(f"HEADWORKS_{name}", value)
     with ExitStack() as cleanup:

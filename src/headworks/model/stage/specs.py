@@ -236,7 +236,8 @@ class Address(NamedTuple):
         place = strip_credentials(self.place).removeprefix(f"{self.kind}://")
         if self.kind == "kafka":
             return f"{SHARED}:{self.name}" if self.is_shared else f"kafka://{place}/{self.name}"
-        table = f"?tables={self.options['tables']}" if "tables" in self.options else self.name and f"?table={self.name}"
+        option = next((option for option in ("tables", "stream") if option in self.options), "")
+        table = self.name and (f"?{option}={self.options[option]}" if option else f"?table={self.name}")
         return f"{self.kind}:{'//' * self.place.startswith(self.kind + '://')}{place}{table}"
 
 

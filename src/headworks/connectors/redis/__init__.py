@@ -1,0 +1,1 @@
+"""Redis and Valkey: streams as sources and targets, and polled keys."""
