@@ -311,11 +311,11 @@ def _query(declared: Declared, test: SmokeTest, path: tuple[str | int, ...], kin
     """Build a `sql` or `jmx` smoke test."""
     _reject_unused_keys(declared, test, path, HTTP_KEYS)
     target = declared.text(getattr(test, kind), *path, kind)
-    example = "sqlite:${data_dir}/shop.db or postgresql://…" if kind == "sql" else "9010 or 127.0.0.1:9010"
+    example = "service:db, sqlite:${data_dir}/shop.db or postgresql://…" if kind == "sql" else "9010 or 127.0.0.1:9010"
     if not test.address:
         declared.refuse(path, f"`{kind}` requires an address", f"add `address: …`, such as {example}")
         return None
-    address = declared.text(test.address, *path, "address")
+    address = declared.text(test.address, *path, "address", secrets=kind == "sql")  # the helper reads it from stdin
     if kind == "sql" and not address.startswith(("sqlite:", "postgresql://", "postgres://", "${")):
         declared.refuse((*path, "address"), f"unsupported database `{address.partition(':')[0]}`", f"write {example}")
     if kind == "jmx" and "#" not in target and "${" not in target:

@@ -40,7 +40,7 @@ class Binder:
         self.invalid: set[str] = set()  # services whose errors have been reported
 
     def bind(self, declared: Declared) -> tuple[Declared, tuple[Binding, ...]]:
-        """Return the unit with resolved stage addresses, and its bindings."""
+        """Return the unit with resolved addresses of stages and smoke tests, and its bindings."""
         bindings = self._explicit(declared)
         declared = self._with_field_markers(declared, bindings)
         settings = declared.settings
@@ -64,6 +64,15 @@ class Binder:
             lookups = {name: resolve(text, "lookup", name) for name, text in settings.lookup.items()}
             resolved = settings.model_copy(update={"from_": source, "to": targets, "lookup": lookups})
             declared = replace(declared, settings=resolved)
+        if settings.upgrade is not None:
+            smoke = [
+                test.model_copy(update={"address": resolve(test.address, "upgrade", "smoke", index, "address")})
+                if test.sql and test.address
+                else test
+                for index, test in enumerate(settings.upgrade.smoke)
+            ]
+            upgrade = settings.upgrade.model_copy(update={"smoke": smoke})
+            declared = replace(declared, settings=declared.settings.model_copy(update={"upgrade": upgrade}))
         return declared, tuple(bindings.values())
 
     def apply(self, unit: UnitSpec, bindings: tuple[Binding, ...]) -> UnitSpec:

@@ -32,7 +32,8 @@ class SmokeTest(Section):
     )
     address: Text | None = Field(
         default=None,
-        description="For `sql`: `sqlite:FILE` or `postgresql://…`. For `jmx`: the port, or `USER:PASSWORD@HOST:PORT`.",
+        description="For `sql`: `service:NAME`, `sqlite:FILE` or `postgresql://…`. For `jmx`: the port, or "
+        "`USER:PASSWORD@HOST:PORT`.",
     )
     expect: Text | None = Field(default=None, description="For `sql` and `jmx`: the expected value.")
     every: Duration = Field(default=1.0, description="Interval between attempts.")
