@@ -188,6 +188,7 @@ classes:                        # settings that units inherit and can override
       keep: 64MiB
       keep_for: 30d
       backlog: 256MiB           # unprocessed output beyond this is dropped, and the loss is counted
+      file: logs/${unit}-${run_date}.log    # also append the output to this file
 
   other-user:                   # these keys require the platform to run as root
     class: steady               # a class can inherit from another class

@@ -111,6 +111,7 @@ class Launch(Struct, frozen=True):
     env_file_values: tuple[str, ...] = ()  # secret or not
     container: Container | None = None
     declared_env: dict[str, str] = {}  # the part of `env` from `env_file:` and `env:`
+    log_file: str = ""  # absolute
 
     def __repr__(self) -> str:
         """Omit the environment, which may hold secrets."""
@@ -137,6 +138,7 @@ def expand_unit(spec: UnitSpec, facts: RunFacts, find: Finder | None = None) -> 
     if spec.stage is not None or spec.command == CONSOLE_RELAY_COMMAND:  # another `python` may lack Headworks
         argv = (f"{facts.stage_dir or facts.interpreter_dir}/{argv[0]}", *argv[1:])
     stop_command = tuple(expander.text(part) for part in spec.stop.command)
+    log_file = spec.log_file and os.path.join(expander.app_dir or "/", expander.text(spec.log_file))
     container = spec.container and expander.container(spec.container)
     program, path = ("podman", SYSTEM_PATH) if container else (argv[0], env["PATH"])
     if expander.has_read_secret:
@@ -154,6 +156,7 @@ def expand_unit(spec: UnitSpec, facts: RunFacts, find: Finder | None = None) -> 
         smoke=tuple(filter(None, map(expander.probe, spec.upgrade.smoke if spec.upgrade is not None else ()))),
         stop_command=stop_command,
         container=container,
+        log_file=log_file,
         declared_env=from_files | variables,
         env_file_values=tuple(possible_secrets(from_files.values())) if from_files else (),
     )

@@ -293,6 +293,8 @@ class UnitSpec(msgspec.Struct, frozen=True):
     own_process: Annotated[bool, Since("0.3.0", restarts=True, ignorable=True)] = False
     # it lacked a secret when this edge node prepared its release, so the upgrade does not wait for it
     awaits_secret: Annotated[bool, Since("0.5.0", restarts=False, ignorable=True)] = False
+    # `logs.file`: receives a copy of each run's output; absolute, or with ${…}
+    log_file: Annotated[str, Since("0.6.0", restarts=True, ignorable=True)] = ""
 
     @property
     def capabilities(self) -> frozenset[str]:

@@ -203,7 +203,7 @@
     {policy: never, backoff: 9s, backoff_max: 9m, factor: 3, jitter: 0.5, intensity: 3 in 1m, on_limit: fail, reset_after: 9m,
      prevent: [3], force: [4]}
 - {section: Stop, at: services.web.stop, set: {signal: INT, command: [a], grace: 9s, to: main}}
-- {section: Logs, at: services.web.logs, set: {keep: 9MB, keep_for: 9d, backlog: 90MB}}
+- {section: Logs, at: services.web.logs, set: {keep: 9MB, keep_for: 9d, backlog: 90MB, file: /srv/web.log}}
 - {section: EnvFile, at: services.web.env_file, with: {path: a.env}, set: {path: b.env, required: false}}
 - {section: Dependency, at: services.web.depends_on.other, with: {condition: ready}, set: {condition: started, follow: restart}}
 - {section: Watch, at: services.web.watch, with: {files: a.env}, set: {files: b.env, settle: 9s, action: restart}}

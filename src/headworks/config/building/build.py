@@ -89,6 +89,7 @@ def build_unit(declared: Declared) -> UnitSpec:
         reload_signal=settings.reload if isinstance(settings, Service) else None,
         labels={name: declared.text(text, "labels", name) for name, text in settings.labels.items()},
         logs=Logs(keep_bytes=settings.logs.keep, keep_s=settings.logs.keep_for, backlog_bytes=settings.logs.backlog),
+        log_file=_log_file(declared),
         origin=str(declared.location),
         concurrency=_concurrency(declared),
         stage=build_stage(declared),
@@ -171,6 +172,16 @@ def _directory(declared: Declared) -> str:
     if declared.settings.directory is None or declared.settings.image:
         return declared.folder()
     return declared.path(declared.settings.directory, "directory")
+
+
+def _log_file(declared: Declared) -> str:
+    settings = declared.settings
+    if not settings.logs.file:
+        return ""
+    if settings.image or isinstance(settings, Stage):
+        message = "stages and containers cannot have `logs.file`"
+        declared.refuse(("logs", "file"), message, "remove it, and read the output with `hw logs`", key=True)
+    return declared.path(settings.logs.file, "logs", "file")
 
 
 def checked_env(declared: Declared, key: str, env: Mapping[str, str]) -> dict[str, str]:

@@ -44,6 +44,7 @@ UNIT_FEATURES = {
 }
 POSIX_FEATURES = {
     "data.snapshot": "snapshot hooks",
+    "logs.file": "log files",
     "reload": "reload signals",
     "stop.signal": "this signal",
     "umask": "umask",

@@ -31,7 +31,7 @@ _KEYS: dict[str, dict[str, str]] = {
         "triggers": "trigger", "reload_signal": "reload", "cpus": "cpu_affinity", "resources": "limits",
         "container": "", "stage": "", "bindings": "bind", "streams": "engines.streams", "provides": "use",
         "more_ports": "publish.more", "peer_ports": "publish.peers", "on_apply": "trigger.on-apply",
-        "content": "files", "follows": "depends_on",
+        "content": "files", "follows": "depends_on", "log_file": "logs.file",
     },
     "StageSpec": {
         "source": "from", "targets": "to", "program": "command", "devices": "hosts", "lookups": "lookup", "rule": "",

@@ -176,7 +176,7 @@ def as_dependency(value: Any) -> Any:
 
 
 class Logs(Section):
-    """Retention limits for a unit's output."""
+    """Retention limits for a unit's output, and an optional copy in a file."""
 
     keep: Size = Field(default=64 * 1024**2, description="Maximum size of retained output.")
     keep_for: Duration = Field(default=30 * 86400.0, description="Maximum age of retained output.")
@@ -184,6 +184,11 @@ class Logs(Section):
         default=256 * 1024**2,
         description="Maximum size of output waiting to be processed. Beyond it, the oldest output is dropped and the "
         "loss is counted.",
+    )
+    file: Annotated[Text | None, StoredIn(UnitSpec, "log_file")] = Field(
+        default=None,
+        description="File to which each run also appends its output, such as `logs/ems-${run_date}.log`. It is not "
+        "redacted, rotated or deleted.",
     )
 
 

@@ -46,6 +46,7 @@ from headworks.nodes.topic_location import TopicLocation, uses_shared
 from headworks.streams.address import bootstrap_of
 from headworks.streams.kafka.connection import ClusterConnection
 from headworks.system.boot.stop_settings import stop_settings
+from headworks.system.runs.log_file import copying_prefix
 
 SECRET_BYTES = 32
 MACHINE_PYTHON = "/usr/bin/python3"
@@ -249,10 +250,11 @@ def note_private(installation: Installation, spec: UnitSpec, launch: Launch) -> 
 def initial_request(installation: Installation, spec: UnitSpec, launch: Launch, rank: int) -> SpawnRequest:
     """Build the part of the request that follows from the configuration. Run hooks add the rest."""
     run = launch.env["HEADWORKS_RUN"]
+    argv = [*_tty_prefix(spec.user), *launch.argv] if spec.tty else list(launch.argv)
     return SpawnRequest(
         run=run,
         dir=str(installation.directory_of(run)),
-        argv=[*_tty_prefix(spec.user), *launch.argv] if spec.tty else list(launch.argv),
+        argv=[*copying_prefix(launch.log_file, spec.stderr), *argv] if launch.log_file else argv,
         cwd=launch.directory,
         env=dict(launch.env),
         stdin=spec.stdin,
