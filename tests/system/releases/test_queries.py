@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sqlite3
 import subprocess
 from collections.abc import Iterator
@@ -16,6 +17,8 @@ from support.cli import Site, site
 from support.foreign_clients import JAVAC
 from support.ports import free_port
 from support.postgresql import postgresql
+from support.recipes import deploy, service_site
+from support.shipped_recipes import service_of
 from support.waiting import wait_for
 
 PROGRAM = """
@@ -127,3 +130,51 @@ def test_a_release_that_fails_its_mbean_check_is_rolled_back(classes: Path) -> N
         done = here.hw("deploy", str(release(here, classes, "1.1", "false")))
         assert done.code == 6 and "failed a smoke test: jmx shop:type=Orders#Ready: false" in done.err
         wait_for(lambda: here.units()["orders"]["found"] == "ready", "the release before")
+
+
+@pytest.mark.slow
+def test_a_smoke_test_queries_the_provisioned_database_of_its_app() -> None:
+    app = """
+services:
+  api:
+    command: [sleep, "%s"]
+    ready: spawned
+    upgrade: {healthy_for: 100ms, smoke: [{sql: select current_database(), address: "service:db", expect: %s}]}
+"""
+    with service_site() as here:
+        here.up(f"services:\n  db: {json.dumps(service_of('postgresql', shared_buffers='16MB'))}\n")
+        deploy(here, "shop", app % (9998, "app_shop")).good()
+        failed = deploy(here, "shop", app % (9999, "other"))
+        assert failed.code and "expected other, got app_shop" in failed.out + failed.err
+
+
+@pytest.mark.slow
+def test_an_imported_murmur_model_is_deployed_tested_and_logged(classes: Path) -> None:
+    model = """
+    classes : [ ems : {
+        script : "sh ${version.dir}/start.sh", log : "${app.dir}/logs/ems-${run-date}.log", start-times : [ \""" ],
+        upgrade-sequence : 1, smoke-test : "jmx::shop:type=Orders#Ready",
+    } ]
+    processes : [ { name : ems-1, type : ems, upgrade-sequence : 3 }, { name : ems-2, type : ems } ]
+    """
+    first, second = free_port(), free_port()
+    jmx = "-Dcom.sun.management.jmxremote"
+    script = f"""
+    echo "starting $HEADWORKS_UNIT"; [ "$HEADWORKS_UNIT" = ems-1 ] && port={first} || port={second}
+    exec java -Dready=%s {jmx}.port=$port {jmx}.host=127.0.0.1 {jmx}.authenticate=false {jmx}.ssl=false \\
+        -Djava.rmi.server.hostname=127.0.0.1 -Xmx32m -cp {classes} Orders
+    """
+    with site() as here:
+        here.up()
+        (app := here.folder / "ems").mkdir()
+        (app / "murmur.conf").write_text(model)
+        text = here.hw("import", "murmur.conf", "--app", "ems", folder=app).good().out
+        text = text.replace("'9010'", f"{first}, failures: 8").replace("'9011'", f"{second}, failures: 8")
+        (app / "app.yaml").write_text(text)
+        (app / "start.sh").write_text(script % "true")
+        here.hw("deploy", str(app)).good()
+        (app / "start.sh").write_text(script % "false")
+        failed = here.hw("deploy", str(app))
+        assert failed.code and "jmx shop:type=Orders#Ready" in failed.out + failed.err
+        lines = [line for log in here.home.rglob("data/logs/ems-2*.log") for line in log.read_text().splitlines()]
+        assert lines.count("starting ems-1") == 1 and lines.count("starting ems-2") > 1  # the second goes first

@@ -63,7 +63,16 @@ class Converted:
         tasks = content.get("tasks", {})
         if procfile.FORMAT.name in self.format and "release" in tasks:
             content["tasks"] = tasks | {"release": tasks["release"] | {"upgrade": {"sequence": 1}}}
+        for section in content.keys() & {"classes", "services"}:
+            content[section] = {key: _with_lasting_log(unit) for key, unit in content[section].items()}
         return text_of(content, self.comments, self.remarks).replace("${root_dir}", "${app_dir}")
+
+
+def _with_lasting_log(unit: dict[str, Any]) -> dict[str, Any]:
+    """In a deployed app, `${app_dir}` is the directory of the release, which is removed with it."""
+    if "file" not in (logs := unit.get("logs", {})):
+        return unit
+    return unit | {"logs": logs | {"file": re.sub(r"\$\{(app|root)_dir\}", "${data_dir}", logs["file"])}}
 
 
 def convert(

@@ -5,6 +5,9 @@ keys, `:` or `=` (optional before `{`), newlines as commas, and unquoted and tri
 maps and replace other values. `${name}` is preserved, because murmur expands variables itself when a process starts.
 `include` and `+=` are rejected. See docs/contributors/decisions/configuration.md for why no library is used.
 
+murmur's own example departs from HOCON in three ways, which are accepted: a map in square brackets, an empty list
+written with three quotes, and `::` in an unquoted string.
+
 Read next: `murmur.py`.
 """
 
@@ -26,6 +29,9 @@ _INNER_SPACE = re.compile(r"[ \t]+(?=[^\s,}\]#:=/]|/(?!/))")  # spaces within an
 _REFERENCE = re.compile(r"\$\{\??([^}\n]*)\}")
 _INCLUDE = re.compile(r"include\s+(?:\"|\w+\()")
 _WORD = re.compile(r"(?:(?!//)[^\s$\"{}\[\]:=,+#`^?!@*&\\])+")
+_VALUE_WORD = re.compile(rf"{_WORD.pattern}|::")
+_BRACKETED_MAP = re.compile(r'(?:"[^"\n]*"|[\w.-]+)[ \t]*[:=]\s*\{')  # after `[`
+_QUOTES_AS_EMPTY_LIST = re.compile(r'\[[ \t]*"""[ \t]*\]')
 
 
 def read(text: str, file: str, report: Report) -> MappingNode | None:
@@ -74,7 +80,7 @@ class _Reader:
                 return
             if not self._next():
                 self.at = max(0, opened - 1)
-                self._stop("this `{` is never closed", "add the closing `}`")
+                self._stop(f"this `{self._next()}` is never closed", f"add the closing `{end}`")
             self._entry(mapping)
 
     def _entry(self, mapping: MappingNode) -> None:
@@ -131,9 +137,12 @@ class _Reader:
             self.at += 1
             node = MappingNode(location)
             self._entries(node, "}")
+        elif empty := _QUOTES_AS_EMPTY_LIST.match(self.text, self.at):
+            self.at = empty.end()
+            node = SequenceNode(location)
         elif self._next() == "[":
             self.at += 1
-            node = self._items(location)
+            node = self._bracketed(location)
         else:
             node = self._scalar(location)
         self.depth -= 1
@@ -141,6 +150,18 @@ class _Reader:
         if self._next() not in {"", "\n", ",", "}", "]"}:
             self._report_trailing_text(node)
         return node
+
+    def _bracketed(self, location: Location) -> MappingNode | SequenceNode:
+        """Parse a list, or a map if it starts like `[ name : {`."""
+        opened = self.at
+        self._skip(_WIDE_SPACE)
+        is_map = _BRACKETED_MAP.match(self.text, self.at)
+        self.at = opened
+        if not is_map:
+            return self._items(location)
+        mapping = MappingNode(location)
+        self._entries(mapping, "]")
+        return mapping
 
     def _items(self, location: Location) -> SequenceNode:
         opened, items = self.at, SequenceNode(location)
@@ -166,7 +187,7 @@ class _Reader:
             elif string := _QUOTED.match(self.text, self.at):
                 text, quoted = text + self._unquoted(string[0]), True
                 self.at = string.end()
-            elif part := _REFERENCE.match(self.text, self.at) or _WORD.match(self.text, self.at):
+            elif part := _REFERENCE.match(self.text, self.at) or _VALUE_WORD.match(self.text, self.at):
                 text += f"${{{part[1]}}}" if part.re is _REFERENCE else part[0]
                 self.at = part.end()
             else:

@@ -23,28 +23,31 @@ from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode
 
-_UPGRADE = "set `upgrade: {sequence, smoke, restart}` in the `app.yaml` of an app deployed with `hw deploy`"
+_SMOKE_FORM = "jmx::MBEAN#OPERATION"
+FIRST_JMX_PORT = 9010  # a model has no ports, so each process gets its own
+ASSUMED_MBEAN = "murmur:type=SmokeTest"  # for a test that names only its operation
 KEYS = (
     Key("magic-variables", "vars", "`-` and `.` in names become `_`, so `${run-date}` becomes `${run_date}`"),
     Key("classes", "classes"),
     Key("classes.script", "classes.*.command"),
     Key("classes.timeZone", "classes.*.zone"),
-    Key("classes.log", "", "output is captured automatically; view it with `hw logs NAME` and limit it with `logs:`"),
+    Key("classes.log", "classes.*.logs.file", "with `--app`, `${app-dir}` becomes `${data_dir}` here"),
     Key("classes.days", "classes.*.calendar.days"),
     Key("classes.start-times", "classes.*.calendar.start"),
     Key("classes.stop-times", "classes.*.calendar.stop"),
     Key("classes.restart-times", "classes.*.calendar.restart"),
-    Key("classes.upgrade-sequence", "", _UPGRADE),
-    Key("classes.smoke-test", "", _UPGRADE),
-    Key("classes.restart-on-upgrade", "", _UPGRADE),
+    Key("classes.upgrade-sequence", "classes.*.upgrade.sequence"),
+    Key("classes.smoke-test", "classes.*.upgrade.smoke", f"in the form `{_SMOKE_FORM}`"),
+    Key("classes.restart-on-upgrade", "classes.*.upgrade.restart"),
     Key("processes.name", "services.*"),
     Key("processes.type", "services.*.class"),
-    Key("processes.upgrade-sequence", "", _UPGRADE),
-    Key("processes.restart-on-upgrade", "", _UPGRADE),
+    Key("processes.upgrade-sequence", "services.*.upgrade.sequence"),
+    Key("processes.restart-on-upgrade", "services.*.upgrade.restart"),
 )
 SUFFIXES = (".json", ".conf", ".hocon")
 TOP = ("processes", "classes", "magic-variables")
 BUILT_IN = ("root_dir", "app_dir", "run_date", "version", "version_dir")
+_BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}  # as in HOCON
 _REFERENCE = re.compile(r"\$\{([^}]+)\}|\$(root-dir|app-dir|run-date|version-dir|version)\b")
 
 
@@ -53,6 +56,7 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
     for file in files:
         if table := hocon.read(file.text, file.path, draft.report):
             _read_file(SourceMapping(draft, table), draft, file)
+    _assign_jmx_ports(draft)
 
 
 def _read_file(top: SourceMapping, draft: Draft, file: ForeignFile) -> None:
@@ -128,8 +132,59 @@ def _unit(entry: SourceMapping, known: set[str]) -> dict[str, Any]:
         unit["zone"] = zone
     if hours := _hours(entry):
         unit["calendar"] = hours
+    if entry.text("log") and isinstance(log := entry.node("log"), ScalarNode):
+        unit["logs"] = {"file": _text(entry.draft, log, known)}
+    if upgrade := _upgrade(entry, known):
+        unit["upgrade"] = upgrade
+        text = "`upgrade:` applies only to deployed apps, which `hw import --app NAME` creates"
+        entry.draft.to_check(entry.mapping.location, "upgrades", text)
     entry.report_unread()
     return unit
+
+
+def _upgrade(entry: SourceMapping, known: set[str]) -> dict[str, Any]:
+    """The `upgrade:` settings."""
+    upgrade: dict[str, Any] = {}
+    if sequence := entry.text("upgrade-sequence"):
+        if re.fullmatch("[0-9]{1,9}", sequence):
+            upgrade["sequence"] = int(sequence)
+        else:
+            entry.draft.report.add(entry.location("upgrade-sequence"), "the sequence must be a number", "example: 1")
+    if restart := entry.text("restart-on-upgrade").lower():
+        if restart not in _BOOLEANS:
+            entry.draft.report.add(entry.location("restart-on-upgrade"), "this must be `true` or `false`")
+        upgrade["restart"] = _BOOLEANS.get(restart)
+    tests = [_smoke_test(entry.draft, node, known) for node in entry.texts("smoke-test")]
+    if smoke := [test for test in tests if test]:
+        upgrade["smoke"] = smoke
+    return upgrade
+
+
+def _smoke_test(draft: Draft, node: ScalarNode, known: set[str]) -> dict[str, str]:
+    """Empty unless the test uses JMX, the only kind that murmur documents."""
+    kind, _, query = _text(draft, node, known).partition("::")
+    if kind != "jmx" or not query:
+        draft.left_out(node.location, "classes.smoke-test", f"`{node.text}` is not of the form `{_SMOKE_FORM}`")
+        return {}
+    if "#" not in query:
+        text = f"`{node.text}` names no MBean; replace `{ASSUMED_MBEAN}` with the one that has `{query}`"
+        draft.to_check(node.location, "classes.smoke-test", text)
+        query = f"{ASSUMED_MBEAN}#{query}"
+    text = "set each `address` to the process's `-Dcom.sun.management.jmxremote.port`"
+    draft.to_check(node.location, "classes.smoke-test", text)
+    return {"jmx": query, "address": str(FIRST_JMX_PORT)}
+
+
+def _assign_jmx_ports(draft: Draft) -> None:
+    """Processes on one machine cannot share a port, so all but the first get their own copy of the tests."""
+    port = FIRST_JMX_PORT
+    for unit in draft.units:
+        inherited = draft.classes.get(unit.settings.get("class", ""), {}).get("upgrade", {})
+        upgrade = unit.settings.get("upgrade", {})
+        if tests := (inherited | upgrade).get("smoke"):
+            if port != FIRST_JMX_PORT:
+                unit.settings["upgrade"] = upgrade | {"smoke": [test | {"address": str(port)} for test in tests]}
+            port += 1
 
 
 def _hours(entry: SourceMapping) -> dict[str, Any]:

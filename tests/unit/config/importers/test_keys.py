@@ -23,7 +23,6 @@ FILES = {  # in every_key/
 }
 NOT_IN_THE_SAMPLE = {
     "processes.internal_name",  # Copo sets it itself
-    "processes.restart-on-upgrade",  # reported for the class
 }
 
 
