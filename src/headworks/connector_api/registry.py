@@ -17,6 +17,7 @@ from headworks.connector_api.declaration import (
     interval,
     split_path,
 )
+from headworks.connector_api.table_targets import is_table_pattern
 from headworks.connector_api.topics import SHARED_SCHEME, TOPIC
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
@@ -103,6 +104,11 @@ def driver_plugin_of(source: str) -> str:
         return SOURCES[address.kind].driver_plugin(address)
     except (ValueError, KeyError):
         return ""
+
+
+def is_idempotent_target(target: Address) -> bool:
+    """Whether a repeated result replaces the earlier one."""
+    return "upsert" in target.options or is_table_pattern(target.name)
 
 
 def write_interval_s(target: Address) -> float:

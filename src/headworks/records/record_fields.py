@@ -47,7 +47,7 @@ class RecordFields(dict[str, Any]):
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return text_of(self._record.value)
 
-    def line(self, topic: str) -> bytes:
+    def line(self, topic: str, **more: object) -> bytes:
         """Encode the record as JSON. `headers` keeps the last of duplicate names; `all_headers` then lists them all."""
         fields = {name: self.get(name) for name in ("partition", "offset", "time", "key", "headers", "value")}
         if len(fields["headers"]) < len(self._record.headers):
@@ -55,7 +55,7 @@ class RecordFields(dict[str, Any]):
         if isinstance(fields["value"], dict | list | float):  # preserve all digits
             with suppress(msgspec.DecodeError, ValueError, ArithmeticError, RecursionError):
                 fields["value"] = msgspec.Raw(encode_exact(decode_exact(without_schema_id(self._record.value or b""))))
-        return encode_json({"topic": topic, **fields})
+        return encode_json({"topic": topic, **fields, **more})
 
 
 def record_filter(key: str, where: str) -> Callable[[int, Record], bool] | None:

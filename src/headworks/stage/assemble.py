@@ -36,6 +36,7 @@ from headworks.stage.live_delivery import LiveSourceDelivery
 from headworks.stage.live_source import LiveSource
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.raw_payloads import RawPayloadDelivery
+from headworks.stage.releases.tracker import ReleaseTracker
 from headworks.stage.route import Route
 from headworks.stage.transforms.decoding import RecordDecoder, target_types
 from headworks.stage.transforms.state_store import StateStore
@@ -69,6 +70,8 @@ def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> li
         ends = ends._replace(responder=responder_of(route, ends.source, target))
         if isinstance(source, TopicSource) and ends.responder is None:  # which polls for barrier requests
             ends = ends._replace(may_idle=source.is_interruptible)
+        if variable("HEADWORKS_VERSION") and spec.rule is None:
+            ends = ends._replace(releases=ReleaseTracker(route, target))
         title = route.target.shown if route.target.is_shared else route.target.label
         deliveries.append(_delivery_of(title, ends, route))
         if not (spec.window_s or spec.rule):

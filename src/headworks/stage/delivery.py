@@ -84,7 +84,7 @@ class Delivery:
         self._dead_letters, self._decoder = ends.dead_letters, ends.decoder
         self._every_s = ends.every_s
         self._acknowledge = ends.source.acknowledge if isinstance(ends.source, Acknowledging) else lambda _: None
-        self._responder = ends.responder
+        self._responder, self._releases = ends.responder, ends.releases
         self._positions: dict[int, Position] = {}
         self._measured_at = 0.0
         self._busy_since: float | None = None  # None between two attempts
@@ -189,16 +189,30 @@ class Delivery:
         while isinstance(self._source, Rewirable) and (former := self._source.former()) is not None:
             self._leave(former)
         self._resume(self._target.open(self._source.name, self._source.open()))
+        if self._releases is not None:
+            self._releases.opened(self._source.name, self._stored_positions())
+            self._releases.settle(self._rewind)
         self._is_resumed = True
         self._measure_backlog(at_once=True)
         self._respond()
+
+    def _stored_positions(self) -> dict[int, Position]:
+        return {number: self._target.written.get(number, position) for number, position in self._positions.items()}
+
+    def _rewind(self, positions: Mapping[int, Position]) -> None:
+        """Return to earlier positions of the target."""
+        move_position(self._target, self._source.name, positions)
+        self._source.keep(self._target.written)  # a note from a change of the chain would override them
+        self._resume(self._stored_positions())
 
     def _leave(self, former: FormerSource) -> None:
         """Drain the stage's former source."""
         current, self._source = self._source, former
         try:
             self._resume(self._target.open(former.name, former.open()))
-            former.announce({number: self._target.written[number] for number in self._positions}, self._reached())
+            if self._releases is not None:
+                self._releases.opened(former.name, self._stored_positions())
+            former.announce(self._stored_positions(), self._reached())
             self._reopen()
             while any(former.behind(self._positions).values()):
                 self._step()
@@ -366,6 +380,7 @@ class Delivery:
             records += result.records
             counts += result.counts(len(batch.records))
         count = counts.received - counts.dead
+        self._before_writing(records)
         began_at = time.monotonic()
         try:
             self._write_output(records, {batch.partition: batch.following for batch in batches})
@@ -380,6 +395,10 @@ class Delivery:
             self._records_max *= 2
         self._busy_since = time.monotonic()
         self._count(counts)
+
+    def _before_writing(self, records: Sequence[Record]) -> None:
+        if records and self._releases is not None:
+            self._releases.before_output()
 
     def _count(self, counts: RecordCounts) -> None:
         """Count records whose position has been written."""
@@ -456,6 +475,8 @@ class Delivery:
         failures = [failure for failure in failures if (partition, failure[0].offset) not in self._dead_lettered]
         if not failures:
             return
+        if self._releases is not None:
+            self._releases.before_dead_letters()
         self._dead_letters.add(self._source.name, partition, failures)
         self._update_progress(dead=self.progress.dead + len(failures))
         self._dead_lettered.update((partition, record.offset) for record, _ in failures)
@@ -476,6 +497,8 @@ class Delivery:
             self._source.keep(self._target.written)
             self._update_progress(waiting=self._source.backlog(self._target.written))
             self._report_loss()
+            if self._releases is not None and self._is_resumed:
+                self._releases.tick()
             if not at_once and self._source.open() != list(self._positions):
                 raise Unavailable(f"the partitions of {self._source.name} have changed")
 

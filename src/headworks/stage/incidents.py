@@ -19,6 +19,7 @@ from headworks.model.stage.specs import UNSENT_INCIDENT
 from headworks.stage.run_context import current_run
 from headworks.unit.calls import Endpoint, call, variable
 
+TIMEOUT_S = 5.0
 PENDING_MAX = 100  # further incidents are only logged
 REPEAT_S = 60.0  # a recurring incident is sent at most this often: each report is a disk write
 
@@ -35,6 +36,17 @@ def report(text: str, key: str = "") -> None:
     send_pending()
 
 
+def report_durably(text: str, key: str) -> None:
+    """Record an incident before its evidence is discarded. It replaces one with the same `key`. Raises Unavailable."""
+    logging.getLogger("headworks").error("%s", text)
+    _send(Endpoint(patience_s=TIMEOUT_S), key, text)
+
+
+def _send(endpoint: Endpoint, key: str, text: str) -> None:
+    body = encode_json({"key": key[:DETAIL_MAX], "text": text[:DETAIL_MAX]})
+    call(endpoint, "POST", "/v1/self/stages/incidents", body)
+
+
 def send_pending(repeat_s: float = REPEAT_S) -> None:
     """Send the incidents that the system process does not have yet."""
     pending = current_run().incidents
@@ -44,8 +56,7 @@ def send_pending(repeat_s: float = REPEAT_S) -> None:
         for key in [key for key in pending.texts if key not in pending.sent_at]:
             endpoint = Endpoint(patience_s=0.0)
             if endpoint.path and endpoint.token:
-                body = encode_json({"key": key[:DETAIL_MAX], "text": pending.texts[key][:DETAIL_MAX]})
-                call(endpoint, "POST", "/v1/self/stages/incidents", body)
+                _send(endpoint, key, pending.texts[key])
                 pending.sent_at[key] = time.monotonic()
             del pending.texts[key]
 

@@ -221,6 +221,25 @@ class Responder(Protocol):
         """The delivery has disconnected and will resume from its stored positions."""
 
 
+class ReleaseHooks(Protocol):
+    """Records which release processes which records; see `releases/`."""
+
+    def opened(self, source: str, positions: Mapping[int, Position]) -> None:
+        """The target is fenced, and has these positions."""
+
+    def settle(self, rewind: Callable[[Mapping[int, Position]], None] | None) -> None:
+        """Have the records of a rejected release processed again with `rewind`, or report them."""
+
+    def before_output(self) -> None:
+        """Called before each write that has records."""
+
+    def before_dead_letters(self) -> None:
+        """Called before records are dead-lettered."""
+
+    def tick(self) -> None:
+        """Called every few seconds."""
+
+
 class Ends(NamedTuple):
     """Everything that a delivery reads from and writes to."""
 
@@ -231,3 +250,4 @@ class Ends(NamedTuple):
     every_s: float = 0.0  # records accumulate in the source for this long between writes
     responder: Responder | None = None
     may_idle: bool = False  # a stop interrupts `read`, and nothing else needs frequent steps
+    releases: ReleaseHooks | None = None  # for a stage of a deployed app

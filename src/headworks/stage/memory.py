@@ -44,6 +44,14 @@ def remember(key: str, value: str) -> None:
     send_pending()
 
 
+def store(key: str, value: str) -> None:
+    """Like `remember`, but the value is durable when the call returns. Raises Unavailable."""
+    call(Endpoint(patience_s=RETRY_TIMEOUT_S), "POST", PATH, encode_json({"entries": {key: value}}))
+    facts = current_run().facts
+    with facts.lock:
+        facts.known[key] = value
+
+
 def send_pending() -> None:
     """Send the values that the system process does not have yet."""
     facts = current_run().facts

@@ -20,6 +20,7 @@ from headworks.model.stage.specs import READS_NO_MORE, is_of_other_topic, stage_
 REDRIVE_GROUP = "hw.redrive"  # tracks which dead letters were redriven
 NODE_GROUP = "hw.readers."  # plus a node name; stores, per topic, a JSON list of the node's groups that read it
 BARRIER_REQUEST, BARRIER_REPLY = ".barrier-request", ".barrier-reply"  # suffixes: `stage/windowing/barrier_messages.py`
+RELEASE_JOURNAL = ".releases.claim"  # a suffix: `stage/releases/journal_store.py`
 _CHAIN_LOCK = ".stages:chain"  # the suffix of a transactional id that the stages of an app share
 
 
@@ -79,7 +80,8 @@ class DeclaredReaders(msgspec.Struct, frozen=True):
 
 def is_internal(group: str) -> bool:
     """Whether Headworks uses a group for bookkeeping only."""
-    return group == REDRIVE_GROUP or group.startswith(NODE_GROUP) or group.endswith((BARRIER_REQUEST, BARRIER_REPLY))
+    suffixes = (BARRIER_REQUEST, BARRIER_REPLY, RELEASE_JOURNAL)
+    return group == REDRIVE_GROUP or group.startswith(NODE_GROUP) or group.endswith(suffixes)
 
 
 def is_read_position(group: str, metadata: str, topic_id: str) -> bool:

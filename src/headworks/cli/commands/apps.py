@@ -25,6 +25,7 @@ from headworks.cli.commands.self_update import self_update, show_update, version
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import allow_move, output_options, timeout, upgrade_options
+from headworks.cli.releases.release_records import fetch_records, records_table
 from headworks.cli.text import Display, columns
 from headworks.client import CHANGE_S, Answer, Client
 from headworks.client.grant import as_platform
@@ -36,7 +37,7 @@ from headworks.home import Layout
 from headworks.host.platform_versions import history as platform_history
 from headworks.host.platform_versions import note, versions_of
 from headworks.model.limits import NAME
-from headworks.model.releases.releases import OF_PLATFORM, source_label
+from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, source_label
 from headworks.names import short_names, without_app
 from headworks.operations.times import clock
 
@@ -432,6 +433,7 @@ def plan_lines(response: Upgrade, display: Display) -> list[str]:
 def releases(cli: CliContext, app: str) -> None:
     """List the releases of an app and their status.
 
+    For an app with stages, also lists the records that each release has processed.
     `hw releases headworks` lists the installed versions of Headworks.
     """
     installed = versions_of(cli.home) if app == OF_PLATFORM else None
@@ -439,7 +441,13 @@ def releases(cli: CliContext, app: str) -> None:
         response = cast(Releases, {"schema": "hw.releases/1", "app": app, "releases": platform_history(installed)})
     else:
         response = cli.client().fetch(Releases, "GET", target(app, "releases"))
-    cli.show(response, release_table, lambda data: [entry["name"] for entry in data["releases"]])
+    records = fetch_records(cli.client(), app) if app not in (OF_PLATFORM, OF_FILES) else []
+    response = cast(Releases, {**response, "records": records})
+
+    def view(data: Releases, display: Display) -> list[str]:
+        return [*release_table(data, display), *records_table(records, display)]
+
+    cli.show(response, view, lambda data: [entry["name"] for entry in data["releases"]])
 
 
 def release_table(response: Releases, display: Display) -> list[str]:

@@ -11,6 +11,7 @@ from headworks.cli.declaration import declare
 from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
 from headworks.cli.topics.stage_recompute import recompute
+from headworks.cli.topics.stage_repair import repair
 from headworks.client import Answer
 from headworks.client.responses import AcknowledgedIncidents
 from headworks.foundation.sizes import pluralize
@@ -22,6 +23,7 @@ def stage() -> None:
 
 
 stage.add_command(recompute)
+stage.add_command(repair)
 
 
 @declare(role="admin", recorded="by_api")

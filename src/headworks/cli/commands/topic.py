@@ -134,7 +134,7 @@ def tail(cli: CliContext, /, name: str, **options: Any) -> None:
     """Print the newest records, or read from an offset or time.
 
     Records with an older schema version are printed as written. With --group or --converted, they are converted to the
-    topic's current schema.
+    topic's current schema. A record that a stage of a deployed app has written is shown with its release.
     """
     from headworks.cli.topics.records import RecordFilter, show_records
 

@@ -25,6 +25,7 @@ from headworks.operations.platform_zone import zone_of
 from headworks.operations.times import clock
 from headworks.operations.topics.as_read import TopicReader
 from headworks.operations.topics.positions import parse_position
+from headworks.operations.topics.record_releases import RecordRelease, RecordReleases
 from headworks.operations.topics.records import (
     WAIT_MS,
     follow_records,
@@ -126,14 +127,16 @@ def show_records(
         selected: Iterable[tuple[int, Record]] = newest(chosen(read), count)
     else:
         selected = islice(chosen(follow_records(cluster, starts, None if choice.follow else ends)), choice.limit)
+    releases = RecordReleases(cluster, name)
     if cli.form == "json" and not choice.follow:
-        records = [json.loads(RecordFields(*item).line(name)) for item in selected]
+        records = [json.loads(_json_line(name, *item, releases.of(*item))) for item in selected]
         cli.show({"schema": "hw.records/1", "records": records}, lambda *_: [])
         return
     with until_output_closes():
-        print_records(cli, name, selected, choice.raw, zone.in_effect)
+        print_records(cli, name, selected, choice.raw, zone.in_effect, releases=releases)
         if choice.follow and choice.start is None:
-            print_records(cli, name, chosen(follow_records(cluster, dict(ends), None)), choice.raw, zone.in_effect)
+            later = chosen(follow_records(cluster, dict(ends), None))
+            print_records(cli, name, later, choice.raw, zone.in_effect, releases=releases)
 
 
 def _read_as_member(
@@ -148,7 +151,11 @@ def _read_as_member(
     partitions_of(cluster, name)
     test, remaining = choice.test, choice.limit or sys.maxsize
     reader, dead = TopicReader(cli.client(), name, topics_info), DeadLetters(cluster, group)
-    with cluster.consumer(group, [name], START, instance_of_run(group)) as member:
+    with (
+        cluster.another(cluster.patience_s) as other,
+        cluster.consumer(group, [name], START, instance_of_run(group)) as member,
+    ):
+        releases = RecordReleases(other, name)
         while remaining:
             received = False
             for _, partition, fetched in member.read(WAIT_MS):
@@ -162,7 +169,7 @@ def _read_as_member(
                     cli.message(f"record {written.offset} of {name} was dead-lettered: {error.message}", "yellow")
                     continue
                 if test is None or test(partition, record):
-                    print_records(cli, name, [(partition, record)], choice.raw, zone)
+                    print_records(cli, name, [(partition, record)], choice.raw, zone, releases=releases)
                     remaining -= 1
                 if not remaining:
                     member.places[name, partition] = record.offset + 1
@@ -174,7 +181,13 @@ def _read_as_member(
 
 
 def print_records(
-    cli: CliContext, name: str, records: Iterable[tuple[int, Record]], raw: bool, zone: tzinfo | None = None
+    cli: CliContext,
+    name: str,
+    records: Iterable[tuple[int, Record]],
+    raw: bool,
+    zone: tzinfo | None = None,
+    *,
+    releases: RecordReleases | None = None,
 ) -> None:
     """Print (partition, record) pairs in the requested format."""
     display = cli.display()
@@ -182,17 +195,27 @@ def print_records(
         if raw:
             sys.stdout.buffer.write((record.value or b"") + b"\n")
             sys.stdout.buffer.flush()
-        elif cli.form in ("json", "jsonl"):
-            print_lines([escape_json_controls(RecordFields(partition, record).line(name).decode())])
+            continue
+        release = releases.of(partition, record) if releases else None
+        if cli.form in ("json", "jsonl"):
+            print_lines([escape_json_controls(_json_line(name, partition, record, release).decode())])
         else:
-            print_lines([line_of(partition, record, display, zone)])
+            print_lines([line_of(partition, record, display, zone, release)])
 
 
-def line_of(partition: int, record: Record, display: Display, zone: tzinfo | None = None) -> str:
+def _json_line(topic: str, partition: int, record: Record, release: RecordRelease | None) -> bytes:
+    return RecordFields(partition, record).line(topic, **({"release": release._asdict()} if release else {}))
+
+
+def line_of(
+    partition: int, record: Record, display: Display, zone: tzinfo | None = None, release: RecordRelease | None = None
+) -> str:
     """Format a record as one human-readable line."""
     value = "(deleted)" if record.value is None else _data_text(record.value, display)
     key = "" if record.key is None else display.paint(_data_text(record.key, display), "cyan") + "  "
     at = f"{partition}@{record.offset}".ljust(8)
+    if release is not None:
+        at += escape_controls(f"  [{release.app} {release.name}{', rolled back' * release.rejected}]")
     timestamp = clock(record.timestamp_ms / 1000, now=display.now, zone=zone)
     return cut(f"{display.paint(f'{timestamp}  {at}', 'dim')}  {key}{value}".replace("\n", "\\n"), display.width)
 

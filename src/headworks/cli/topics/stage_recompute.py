@@ -57,7 +57,7 @@ def recompute(
     if (resume or abort) and (name or start or end or targets or archive or resume == abort):
         raise click.UsageError("use either --resume or --abort, without a stage or a range")
     zone = zone_of(cli.client())
-    view = partial(_view, zone=zone.in_effect)
+    view = partial(recompute_view, zone=zone.in_effect)
     if abort:
         procedure.abort(cli.client(), cli.message)
         text = "aborted the recompute; targets that it had replaced keep the new rows"
@@ -87,7 +87,8 @@ def _sum_text(total: float | None) -> str:
     return "-" if total is None else f"{total:,.12g}"
 
 
-def _view(response: Answer, display: Display, zone: tzinfo | None) -> list[str]:
+def recompute_view(response: Answer, display: Display, zone: tzinfo | None) -> list[str]:
+    """`hw.recompute/1` as text."""
     start = clock(response["from"], zone=zone) if response["from"] else "the first record"
     end = clock(response["until"], zone=zone)
     targets, is_done = response["targets"], response["done"]

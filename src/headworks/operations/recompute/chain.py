@@ -14,6 +14,7 @@ from headworks.history.coverage import Gap, describe_gaps
 from headworks.operations.platform_zone import PlatformZone
 from headworks.operations.times import clock
 from headworks.stage.recompute.messages import (
+    IMPOSSIBLE,
     OVERTAKEN,
     InputCoverage,
     Job,
@@ -27,6 +28,7 @@ from headworks.stage.recompute.ranges import NEVER_MS, TimeRange, keeps_time, ro
 from headworks.stage.windowing.window_grid import WindowGrid
 
 ATTEMPTS_MAX = 3
+STILL_OPEN = "recompute_still_open"  # the code of the refusal of a range that ends too late
 
 
 class Order(msgspec.Struct, frozen=True):
@@ -165,7 +167,7 @@ class Chain:
         outcome, order = self._preview(), self._order
         if not outcome.replacements:
             reasons = "; ".join(f"{target.target}: {target.reason}" for target in outcome.uncorrected)
-            raise Refused(f"cannot recompute {order.stage}: no target can be corrected", hint=reasons)
+            raise Refused(f"cannot recompute {order.stage}: no target can be corrected", hint=reasons, code=IMPOSSIBLE)
         if outcome.doubts and not order.force:
             hint = "check the stages and the range; if this effect is intended, add --force"
             raise Refused(f"cannot recompute {order.stage}: {'; '.join(outcome.doubts)}", hint=hint)
@@ -197,7 +199,7 @@ class Chain:
             return round_down(min(latest_ms, *(min(mark.pending_ms, mark.arrived_ms) for mark in marks)), grids)
         if (end_ms := round_up(self._order.end_ms, grids)) > finished_ms:
             message = f"cannot recompute until {self._clock(end_ms)}: records can still arrive for that time"
-            raise Refused(message, hint="omit --until to include all finished windows")
+            raise Refused(message, hint="omit --until to include all finished windows", code=STILL_OPEN)
         return end_ms
 
     def _late_ms(self) -> int:

@@ -16,7 +16,7 @@ from headworks.model.stage.graph import downstream, reachable
 from headworks.model.stage.specs import StageSpec, without_topic_options
 from headworks.records.sql.state import LAST_OUTPUT
 from headworks.records.sql.statements import state_references
-from headworks.stage.recompute.messages import Job, Uncorrected
+from headworks.stage.recompute.messages import IMPOSSIBLE, Job, Uncorrected
 from headworks.stage.recompute.ranges import keeps_time
 
 
@@ -50,7 +50,7 @@ def plan_of(specs: Mapping[str, StageSpec], first: str, selected: Collection[str
         raise NotFound(message, hint="omit --target to list the targets")
     if not jobs:
         message = f"cannot recompute {first}: its results reach no table or local archive on this node"
-        raise Refused(message, hint="to send records again, use `hw stage replay`")
+        raise Refused(message, hint="to send records again, use `hw stage replay`", code=IMPOSSIBLE)
     for job in jobs[1:]:
         _check_producers(job, specs)
     with_results = reachable(alarmless, [first])
@@ -98,7 +98,7 @@ def _check_source(name: str, spec: StageSpec) -> None:
     connector, hint = SOURCES[source.kind], "start at a stage that reads its topic"
     if not (connector.replayable or connector.check_fields):
         hint += "; to keep future payloads, set `raw`"
-    raise Refused(f"cannot recompute {name}: its source keeps no history", hint=hint)
+    raise Refused(f"cannot recompute {name}: its source keeps no history", hint=hint, code=IMPOSSIBLE)
 
 
 def _check_producers(job: Job, specs: Mapping[str, StageSpec]) -> None:
@@ -106,4 +106,4 @@ def _check_producers(job: Job, specs: Mapping[str, StageSpec]) -> None:
     producers = sorted(name for name, spec in specs.items() if topic in spec.target_topics)
     if len(producers) > 1:
         message = f"cannot recompute {job.name}: several stages write to {topic} ({', '.join(producers)})"
-        raise Refused(message, hint=f"exclude its targets with --target, or start at {job.name}")
+        raise Refused(message, hint=f"exclude its targets with --target, or start at {job.name}", code=IMPOSSIBLE)

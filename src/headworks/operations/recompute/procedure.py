@@ -22,7 +22,7 @@ from headworks.names import short
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.procedures import Procedure, Progress
 from headworks.operations.recompute.chain import Chain, Member, Order, Outcome, Superseded
-from headworks.operations.recompute.plan import plan_of
+from headworks.operations.recompute.plan import Plan, plan_of
 from headworks.operations.recompute.processes import StageProcess, with_spools
 from headworks.operations.topics.edited_stage import edit_notice
 from headworks.operations.topics.stage_replay import find_stage, process_options
@@ -49,6 +49,12 @@ def recompute(client: Client, order: Order, show: Progress, *, confirmed: bool) 
             raise Conflict(f"cannot recompute {order.stage[:80]}: {journal.title} is unfinished", hint=hint)
         run = _Run(client, order, procedure)
         return run.perform() if confirmed else run.preview()
+
+
+def plan(client: Client, order: Order, show: Progress) -> Plan:
+    """The stages and targets that a recompute would involve."""
+    with _opened(client, show) as procedure:
+        return _Run(client, order, procedure).plan
 
 
 def resume(client: Client, show: Progress, *, force: bool) -> Answer:
@@ -79,7 +85,7 @@ class _Run:
         specs = {short(name): unit.stage for name, unit in self._platform.units.items() if unit.stage}
         self._launches = {name: self._launch(name) for name in reachable(specs, [self._order.stage])}
         specs |= {name: stage_in(launch.env) for name, launch in self._launches.items()}
-        self._plan = plan_of(specs, self._order.stage, order.targets)
+        self.plan = plan_of(specs, self._order.stage, order.targets)
         self._superseded_file = journal_file(self._home, NAME).with_name("superseded.json")
         self._superseded = read_record(self._superseded_file, dict[str, Superseded]) or {}  # by topic
         self._outdated_archives = {
@@ -115,7 +121,7 @@ class _Run:
     def _before_writing(self, period: TimeRange) -> None:
         """A later recompute that starts at an intermediate topic would bring the old results back."""
         self._enter(REPLACING, replace(self._order, end_ms=period.end_ms))
-        for job in self._plan.jobs[1:]:
+        for job in self.plan.jobs[1:]:
             earlier = self._superseded.get(job.spec.source)
             start_ms, end_ms = earlier.range if earlier else period
             merged = TimeRange(min(start_ms, period.start_ms), max(end_ms, period.end_ms))
@@ -125,7 +131,7 @@ class _Run:
     def _note_archived(self, outcome: Outcome) -> None:
         """A later recompute may start at a topic whose archive has all the new results."""
         replaced = {(item.stage, item.target) for item in outcome.replacements}
-        for job in self._plan.jobs[1:]:
+        for job in self.plan.jobs[1:]:
             topic = job.spec.source
             start_ms, end_ms = self._outdated_archives.get(topic, outcome.range)
             is_covered = outcome.range.start_ms <= start_ms and end_ms <= outcome.range.end_ms
@@ -136,7 +142,7 @@ class _Run:
     @contextmanager
     def _chain(self) -> Iterator[Chain]:
         platform, history = self._platform, stage_history.load(self._home)
-        first, *others = self._plan.jobs
+        first, *others = self.plan.jobs
         first = replace(first, archive=self._input_archive(first.spec))
         with with_spools([first, *others], self._superseded_file.parent) as jobs, ExitStack() as stack:
             members = []
@@ -182,7 +188,7 @@ class _Run:
 
     def _corrected(self) -> dict[str, list[TimeRange]]:
         corrected = dict[str, list[TimeRange]]()
-        for source in sorted({job.spec.source for job in self._plan.jobs}):
+        for source in sorted({job.spec.source for job in self.plan.jobs}):
             if archive := self._archive_of(source):
                 with suppress(Refused, FileNotFoundError, PermissionError):  # no command could have corrected it
                     corrected[source] = [
@@ -193,7 +199,7 @@ class _Run:
     def _response(self, outcome: Outcome, *, done: bool) -> Answer:
         edits = [
             f"the applied version of {job.name} was used; its file differs or cannot be read"
-            for job in self._plan.jobs
+            for job in self.plan.jobs
             if edit_notice(self._home, self._platform, find_stage(self._platform, job.name))
         ]
         return {
@@ -204,7 +210,7 @@ class _Run:
             "until": outcome.range.end_ms / 1000,
             "archive_until": outcome.archive_until_ms / 1000 or None,
             "targets": msgspec.to_builtins(outcome.replacements),
-            "uncorrected": msgspec.to_builtins([*outcome.uncorrected, *self._plan.uncorrected]),
+            "uncorrected": msgspec.to_builtins([*outcome.uncorrected, *self.plan.uncorrected]),
             "needs_force": outcome.doubts,
-            "warnings": [*outcome.warnings, *self._plan.warnings, *edits],
+            "warnings": [*outcome.warnings, *self.plan.warnings, *edits],
         }

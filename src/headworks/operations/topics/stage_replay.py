@@ -7,15 +7,20 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
 from headworks.client import Answer, Client, name_of
 from headworks.config.run_environment import Launch
-from headworks.connector_api.registry import SOURCES, parse_address, parse_with_placeholders, shown_address
-from headworks.connector_api.table_targets import is_table_pattern
+from headworks.connector_api.registry import (
+    SOURCES,
+    is_idempotent_target,
+    parse_address,
+    parse_with_placeholders,
+    shown_address,
+)
 from headworks.errors import Error, NotFound, Refused, from_dict
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.graph import reachable
@@ -32,6 +37,8 @@ from headworks.system.runs.spawn_request import Installation, expand
 from headworks.system.stage import history as stage_history
 
 WAIT_S = 10.0
+PROGRAM = "headworks.stage.replay"
+T = TypeVar("T")
 
 
 def move_positions(
@@ -57,12 +64,12 @@ def move_positions(
         in_topic = parse_position(start, PlatformZone(platform.zone, platform.edition), report)
     home = stage_history.stage_home(client.home, stage_history.load(client.home), platform.name, unit)
     request = Replay(spec, home, start, in_topic, allows_partial_windows=partial_windows)
-    outcome = _run(client.home, unit, launch, request)
+    outcome = run_program(client.home, unit, launch, PROGRAM, request, shape=Outcome)
     if outcome.error is not None:
         raise from_dict(outcome.error)
     if confirmed:
-        with _stopped(client, unit):
-            outcome = _run(client.home, unit, launch, replace(request, is_dry_run=False))
+        with stopped(client, unit):
+            outcome = run_program(client.home, unit, launch, PROGRAM, replace(request, is_dry_run=False), shape=Outcome)
     if outcome.error is not None:
         for moved in dict.fromkeys(move.target for move in outcome.moves):
             report(f"the position for {moved} was moved", "yellow")
@@ -113,7 +120,7 @@ def _is_idempotent(spec: StageSpec) -> bool:
 def appending_targets(spec: StageSpec) -> list[str]:
     """The targets, for display, in which a repeated result does not replace the earlier one."""
     targets = map(parse_with_placeholders, spec.targets)
-    return [target.shown for target in targets if not ("upsert" in target.options or is_table_pattern(target.name))]
+    return [target.shown for target in targets if not is_idempotent_target(target)]
 
 
 def _with_target(spec: StageSpec, target: str | None) -> StageSpec:
@@ -127,8 +134,8 @@ def _with_target(spec: StageSpec, target: str | None) -> StageSpec:
 
 
 @contextmanager
-def _stopped(client: Client, unit: UnitSpec) -> Iterator[None]:
-    """Instances that were stopped before stay stopped."""
+def stopped(client: Client, unit: UnitSpec) -> Iterator[None]:
+    """Stop a stage for a while. Instances that were stopped before stay stopped."""
     instances = [instance["unit"] for instance in client.unit(unit.full_name)["instances"]]
     running = [name_of(instance) for instance in instances if instance["wanted"] == "up"]
     try:
@@ -160,14 +167,15 @@ def process_options(home: Path, unit: UnitSpec, launch: Launch) -> dict[str, Any
     return {"cwd": launch.directory, "env": launch.env | {"HEADWORKS_TOKEN": "", "HEADWORKS_SOCKET": ""}, **credentials}
 
 
-def _run(home: Path, unit: UnitSpec, launch: Launch, request: Replay) -> Outcome:
+def run_program(home: Path, unit: UnitSpec, launch: Launch, module: str, request: object, *, shape: type[T]) -> T:
+    """Run a program that acts for a stage, with JSON on its stdin and stdout."""
     result = subprocess.run(
-        [sys.executable, "-P", "-m", "headworks.stage.replay"],
+        [sys.executable, "-P", "-m", module],
         input=msgspec.json.encode(request),
         stdout=subprocess.PIPE,
         check=False,
         **process_options(home, unit, launch),
     )
     if result.returncode:
-        raise Error(f"cannot move the positions: the replay program exited with status {result.returncode}")
-    return msgspec.json.decode(result.stdout, type=Outcome)
+        raise Error(f"cannot act for {short(unit.full_name)}: {module} exited with status {result.returncode}")
+    return msgspec.json.decode(result.stdout, type=shape)

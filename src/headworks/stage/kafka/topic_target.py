@@ -41,7 +41,15 @@ from headworks.stage.kafka.topics import RENEW_S
 from headworks.stage.route import Route
 from headworks.streams.client import dead_letters
 from headworks.streams.client.embedded import EmbeddedClient
-from headworks.streams.client.interface import AUTOMATIC_CODEC, END, START, KafkaClient, Move, Transactions
+from headworks.streams.client.interface import (
+    AUTOMATIC_CODEC,
+    END,
+    HIGH_WATERMARK,
+    START,
+    KafkaClient,
+    Move,
+    Transactions,
+)
 from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.client.transactions import Advance, TransactionalProducer
 from headworks.streams.log.record_batch import Record
@@ -142,6 +150,16 @@ class TopicTarget:
     def unverified(self) -> int:
         """The number of records after the positions of `open` that the topic may already have."""
         return self._way.receipts.unverified if self._way.receipts else 0
+
+    @property
+    def producer_ids(self) -> tuple[int, ...]:
+        """The IDs in the batches that it writes; none in an external cluster."""
+        return tuple(writer.id for writer in self._writers.values() if isinstance(writer, TransactionalProducer))
+
+    def end_offsets(self) -> dict[int, int]:
+        """The lowest offset that its next record can get in each partition."""
+        partitions = [(self._topic, number) for number in range(id_of(self._client, self._topic)[1])]
+        return {number: end for (_, number), end in self._client.offsets(partitions, HIGH_WATERMARK).items()}
 
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
         self._source, self._positions_in = source, source if self._way.is_own else self._topic

@@ -112,6 +112,11 @@ class ClaimedTarget:
         """Read-only, because an assignment would hide the target's own positions after its next `open`."""
         return self._target.written
 
+    @property
+    def key(self) -> str:
+        """The key of the positions, once the target is open."""
+        return self._key
+
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
         self._probe.check_shared()
         if self._slots is None:
@@ -156,13 +161,19 @@ class ClaimedTarget:
         if route.same_cluster:
             with route.client(route.target) as client:
                 return committed_positions(client, route.target_group, source)
-        if self._slots is None:
-            return {}
-        with closing(self._slots) as slots:
-            if not slots.open_existing():
-                return {}
-            choice = self._choose(slots, self._probe.identify(source), {})
+        choice = self._peek_choice(source)
         return choice.slot.positions if choice.slot and choice.fork_at is None else choice.fork_at or {}
+
+    def peek_key(self, source: str) -> str:
+        """The key of the positions that `peek` returns."""
+        slot = self._peek_choice(source).slot
+        return slot.key if slot else self._route.target_group
+
+    def _peek_choice(self, source: str) -> Choice:
+        if self._slots is None:
+            return Choice()
+        with closing(self._slots) as slots:
+            return self._choose(slots, self._probe.identify(source), {}) if slots.open_existing() else Choice()
 
     def _choose(self, slots: SlotStore, writer: Writer, known: dict[str, Slot]) -> Choice:
         """A fleet has a slot for each device, so the likely keys are read into `known` first."""

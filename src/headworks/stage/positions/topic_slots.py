@@ -12,7 +12,7 @@ from headworks.stage.route import Route
 from headworks.streams.client.interface import KafkaClient
 
 SUFFIX = ".claim"
-_PREFIX = f"{notes.HERE} "  # the embedded broker neither expires such an offset nor shows it as lag
+CLAIM_PREFIX = f"{notes.HERE} "  # the embedded broker neither expires such an offset nor shows it as lag
 
 
 class TopicSlots:
@@ -41,7 +41,7 @@ class TopicSlots:
     def _claim_text(self, key: str, *, stable: bool = False) -> str:
         partition = (self._topic, 0)
         committed = self._client.committed(key + SUFFIX, [partition] if stable else None).get(partition)
-        return committed.metadata.removeprefix(_PREFIX) if committed else ""
+        return committed.metadata.removeprefix(CLAIM_PREFIX) if committed else ""
 
     def swap_claim(self, key: str, expected: str, text: str) -> bool:
         """See `SlotStore`. The transactional id fences concurrent claims."""
@@ -50,7 +50,7 @@ class TopicSlots:
             transaction = self._client.transactions(f"{key}:claim")
             if self._claim_text(key, stable=True) != expected:
                 return False
-            transaction.commit(key + SUFFIX, {partition: 0}, metadata={partition: _PREFIX + text})
+            transaction.commit(key + SUFFIX, {partition: 0}, metadata={partition: CLAIM_PREFIX + text})
         except Conflict:
             return False
         return self._claim_text(key, stable=True) == text  # Kafka applies a commit after acknowledging it

@@ -16,6 +16,7 @@ from headworks.stage.windowing.window_grid import WindowGrid
 
 Step = Literal["mark", "settle", "compute", "compare", "replace"]
 OVERTAKEN = "recompute_overtaken"  # the code of the Conflict for input that has changed since its mark
+IMPOSSIBLE = "recompute_impossible"  # the code of a refusal that neither waiting nor --force overcomes
 
 
 class Archive(msgspec.Struct, frozen=True):

@@ -29,6 +29,7 @@ from headworks.stage.kafka.topic_target import signed_record
 from headworks.stage.offline.runner import OfflineStage, Output, Runner
 from headworks.stage.recompute.live_delivery import LiveDelivery
 from headworks.stage.recompute.messages import (
+    IMPOSSIBLE,
     Job,
     Replacement,
     Report,
@@ -335,4 +336,6 @@ def _check_other_stages(route: Route) -> None:
         writers = {group for group in client.list_groups() if target_of_group(group) == route.target.label}
     if others := writers - {route.target_group}:
         message = f"cannot recompute: another stage has also written to {route.target.name} (group {min(others)})"
-        raise Refused(message, hint=f"choose another range, or start at a stage that reads {route.target.name}")
+        raise Refused(
+            message, hint=f"choose another range, or start at a stage that reads {route.target.name}", code=IMPOSSIBLE
+        )

@@ -17,7 +17,7 @@ from headworks.stage.databases.table_rows import RowMapper
 from headworks.stage.databases.table_schema import TableSchema
 from headworks.stage.databases.table_writer import TableWriter, insert_statement
 from headworks.stage.positions.table_slots import TableSlots
-from headworks.stage.recompute.messages import Replacement, StepRequest
+from headworks.stage.recompute.messages import IMPOSSIBLE, Replacement, StepRequest
 from headworks.stage.recompute.ranges import BUCKETS_MAX, NEVER_MS, TimeCounts, TimeRange
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
@@ -53,7 +53,9 @@ class TableRange:
             if columns and not self._time_ms():
                 return "it has no column `time` that holds the records' timestamps"
             if slots.has_other_writers() or TablePositions(self._database, self._route).is_shared():
-                raise self._refusal("another stage or node has also written to it", "exclude it with --target")
+                raise self._refusal(
+                    "another stage or node has also written to it", "exclude it with --target", IMPOSSIBLE
+                )
         return ""
 
     def oldest_ms(self) -> int:
@@ -157,5 +159,5 @@ class TableRange:
         for run in runs:
             database.execute_many(insert_statement(database, table.name, run.columns, key), run.rows)
 
-    def _refusal(self, reason: str, hint: str) -> Refused:
-        return Refused(f"cannot replace rows of {self._route.target.shown}: {reason}", hint=hint)
+    def _refusal(self, reason: str, hint: str, code: str | None = None) -> Refused:
+        return Refused(f"cannot replace rows of {self._route.target.shown}: {reason}", hint=hint, code=code)

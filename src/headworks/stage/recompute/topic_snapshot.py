@@ -9,6 +9,7 @@ from itertools import chain
 from operator import attrgetter
 
 from headworks.errors import Refused, Unavailable
+from headworks.stage.recompute.messages import IMPOSSIBLE
 from headworks.stage.recompute.ranges import TimeRange
 from headworks.streams.client.dead_letters import for_group, has_redriven, is_copy
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch
@@ -38,6 +39,15 @@ class TopicSnapshot:
         for _, records in self._batches(partition, offset, group):
             yield records
 
+    def between(self, partition: int, start: int, end: int, group: str = _NO_READER) -> Iterator[list[Record]]:
+        """Like `read`, for those records of a range that the topic still has."""
+        if partition not in self.starts:
+            return
+        for batch, records in self._batches(partition, max(start, self.starts[partition]), group):
+            yield [record for record in records if record.offset < end]
+            if batch.following >= end:
+                return
+
     def merged(self, offsets: Mapping[int, int]) -> Iterator[Record]:
         """Merging by time keeps the records of a key in order even if added partitions have moved the key."""
         partitions = [chain.from_iterable(self.read(number, offsets[number])) for number in sorted(offsets)]
@@ -52,6 +62,7 @@ class TopicSnapshot:
                     raise Refused(
                         f"cannot recompute: another producer wrote record {selected[0].offset} of {self.name}-{number}",
                         hint=f"choose another range, or start at a stage that reads {self.name}",
+                        code=IMPOSSIBLE,
                     )
                 yield from [record.timestamp_ms for record in selected]
 

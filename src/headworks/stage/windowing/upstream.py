@@ -28,7 +28,7 @@ from headworks.stage.windowing.configured_stages import ConfiguredStages
 from headworks.stage.windowing.windows import split_mark
 from headworks.streams.client.group_offsets import offsets_at
 from headworks.streams.client.interface import HIGH_WATERMARK, START, KafkaClient
-from headworks.streams.declared_readers import BARRIER_REPLY
+from headworks.streams.declared_readers import BARRIER_REPLY, RELEASE_JOURNAL
 
 INPUT_GAP_S_MAX = 60.0  # a longer pause of all input counts as this much, so a common outage makes no writer idle
 Wait = Generator[str, None, float]
@@ -112,6 +112,7 @@ class Upstream:
         return any(
             group.endswith(BARRIER_REPLY) or is_of_other_topic(group, committed.metadata, topic_id)
             for group in self._groups(topic)
+            if not group.endswith(RELEASE_JOURNAL)
             for (name, _), committed in self.client.committed(group).items()
             if name == topic
         )

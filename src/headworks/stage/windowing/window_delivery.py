@@ -283,6 +283,7 @@ class WindowDelivery(Delivery):
 
     def _commit(self, results: Sequence[Record]) -> None:
         """Write results and the checkpoint in one transaction, without the results that the target refuses."""
+        self._before_writing(results)
         while True:
             try:
                 self._target.write(results, self._windows.checkpoint(self._positions))

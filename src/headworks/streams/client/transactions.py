@@ -53,6 +53,11 @@ class TransactionalProducer(Producer):
         self.has_shared_commit = False
         self._producer = cluster.persist(self._identify)
 
+    @property
+    def id(self) -> int:
+        """The producer ID in its batches."""
+        return self._producer[0]
+
     def _identify(self) -> tuple[int, int]:
         request = InitProducerId.Request(
             transaction=self._id, timeout_ms=TIMEOUT_MS, one_phase=True, shared_commit=True

@@ -44,6 +44,7 @@ from headworks.system.health.sources.rollbacks import rollback_conditions
 from headworks.system.health.sources.shared_keys import shared_key_conditions
 from headworks.system.health.sources.units import UnitConditions
 from headworks.system.journals.damage_scan import DamageScan
+from headworks.system.stage.release_journals import report_abandoned
 from headworks.system.views.snapshot import Snapshot
 
 EVERY_S = 60.0
@@ -171,10 +172,11 @@ class ConditionSurvey:
                 return
             self._polls += 1
             try:
-                polled, damages, _ = await asyncio.gather(
+                polled, damages, _, _ = await asyncio.gather(
                     asyncio.to_thread(self._read, self._context.controller.state),
                     self._damage.known(),
                     self._logged.search(),
+                    self._report_abandoned(),
                 )
             except asyncio.CancelledError:
                 self._polls -= 1
@@ -182,6 +184,10 @@ class ConditionSurvey:
             for component, conditions in polled.items():
                 self._registry.set(component, conditions)
             self._registry.set("damage", _damage_conditions(damages))
+
+    async def _report_abandoned(self) -> None:
+        context = self._context
+        await report_abandoned(Path(context.home), context.controller.state, context.unit_data.incidents)
 
     def _read(self, state: State) -> dict[str, list[Condition]]:
         context, spec = self._context, state.spec

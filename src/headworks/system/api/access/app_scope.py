@@ -68,6 +68,11 @@ async def _own_app(call: ApiCall, proceed: Proceed) -> Json:
     return await proceed()
 
 
+async def _queried_app(call: ApiCall, proceed: Proceed) -> Json:
+    call.require_app(*call.get("app") or [""])
+    return await proceed()
+
+
 async def _apps(call: ApiCall, proceed: Proceed) -> Json:
     response = await proceed()
     own = [app for app in response["apps"] if call.owns(app["name"])]
@@ -206,6 +211,7 @@ RULES: dict[tuple[str, str], Callable[[ApiCall, Proceed], Awaitable[Json]]] = {
     ("POST", "/v1/apps/{app}/rollback"): _own_app,
     ("POST", "/v1/apps/{app}/upgrade"): _own_app,
     ("DELETE", "/v1/apps/{app}/readings-check"): _own_app,
+    ("GET", "/v1/release-records"): _queried_app,
     ("GET", "/v1/units"): _units,
     ("GET", "/v1/units/{name:path}"): _own_unit,
     ("GET", "/v1/usage/{name:path}"): _own_unit,

@@ -29,6 +29,7 @@ from headworks.system.api.request_body import body_of, content, unit_of
 from headworks.system.stage import history as stage_history
 from headworks.system.stage import memory as stage_memory
 from headworks.system.stage import wiring as stage_wiring
+from headworks.system.stage.release_journals import known_stages
 
 READY_S_MAX = 30.0
 MEMORY_BYTES_MAX = 64 * 1024  # of one request
@@ -143,8 +144,7 @@ async def recall(context: ApiContext, http: Http) -> StageMemory:
 async def remember(context: ApiContext, http: Http) -> Done:
     """Store facts of the calling stage in the home."""
     name, body = _position_name(context, http), await body_of(http, StageMemory, MEMORY_BYTES_MAX)
-    units = spec.units.values() if (spec := context.controller.state.spec) is not None else ()
-    declared = {unit.stage.position_name(unit.app, unit.name) for unit in units if unit.stage is not None}
+    declared = known_stages(context.controller.state)
     await asyncio.to_thread(stage_memory.store, Path(context.home), name, body.entries, declared)
     return Done()
 

@@ -1,0 +1,45 @@
+"""The part of `hw releases` that lists the records which the stages of each release have processed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from headworks.cli.text import Display, columns
+from headworks.client import Answer, Client
+from headworks.errors import Error
+from headworks.names import EVERY
+from headworks.operations.times import clock
+
+ROWS_MAX, RANGES_MAX = 20, 3  # --json has all
+_RESULTS = {"redone": "processed again", "reported": "incident", "repaired": "repaired"}
+
+
+def fetch_records(client: Client, app: str) -> list[Answer]:
+    """The entries from all nodes; none if the platform is older."""
+    try:
+        return list(client.at_once().call("GET", "/v1/release-records", app=app, node=EVERY)["records"])
+    except Error:
+        return []
+
+
+def records_table(records: Sequence[Answer], display: Display) -> list[str]:
+    """The newest entries, after a blank line."""
+    if not records:
+        return []
+    rows = [
+        [
+            entry["name"],
+            entry["stage"] + (f"@{entry['node']}" if entry["node"] else ""),
+            clock(entry["began_at"], now=display.now),
+            _ranges(entry),
+            entry["target"],
+            ", ".join(filter(None, ("written" if entry["has_output"] else "none", _RESULTS.get(entry["state"])))),
+        ]
+        for entry in records[-ROWS_MAX:]
+    ]
+    return ["", *columns(["RELEASE", "STAGE", "SINCE", "RECORDS", "TARGET", "RESULTS"], rows, display)]
+
+
+def _ranges(entry: Answer) -> str:
+    ranges = [f"{at['partition']}@{at['start']}..{'' if at['end'] is None else at['end']}" for at in entry["ranges"]]
+    return f"{entry['source']} {', '.join(ranges[:RANGES_MAX])}{', …' if ranges[RANGES_MAX:] else ''}"

@@ -1,0 +1,130 @@
+"""The release journal of a stage: which release has processed which records for one target. Pure.
+
+    release 1   readings-0 from offset 0 to 480
+    release 2   readings-0 from offset 480 to 540   rejected, no output: redone
+    release 1   readings-0 from offset 480
+
+The start of a span is the rollback point of its release. Read next: `stage/releases/`, which keeps the journal.
+"""
+
+from __future__ import annotations
+
+import base64
+import zlib
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from typing import Literal
+
+import msgspec
+
+from headworks.model.stage.positions import Position
+
+VERDICTS_PATH = "/v1/self/stage/releases"
+JOURNAL_SUFFIX = ".releases"  # follows the key of the stage's positions
+MEMORY_PREFIX = "releases:"  # of the copies in the memory of a stage
+DECODED_BYTES_MAX = 16 << 20
+
+# trial: the release may still be rejected. kept: its results stand. redone: another release processed the span again,
+# and nothing is left to do. reported: an incident names it. repaired: by `hw stage repair`.
+SpanState = Literal["trial", "kept", "redone", "reported", "repaired"]
+REJECTED_STATES = ("redone", "reported", "repaired")
+
+
+class Span(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The records of one source partition that one release has processed. Times are Unix times in milliseconds."""
+
+    release: int
+    name: str  # of the release
+    transform: str  # a digest of the settings that determine the results
+    source: str
+    partition: int
+    start: Position
+    began_ms: int
+    end: Position | None = None  # until another span continues the partition
+    ended_ms: int = 0
+    first_output: Position | None = None  # stored before the first result is written
+    has_dead_letters: bool = False
+    target_offsets: dict[int, int] = {}  # by partition of a target topic: its end when the span began
+    producers: tuple[int, ...] = ()  # the IDs under which it wrote to a topic of the embedded broker
+    state: SpanState = "trial"
+    period_ms: tuple[int, int] | None = None  # of a reported span: the timestamps of its records, end exclusive
+
+    @property
+    def has_output(self) -> bool:
+        """Whether the target may have results of this span. A position that has not moved proves the opposite."""
+        return self.first_output is not None and self.first_output != self.end
+
+    @property
+    def has_input(self) -> bool:
+        """Whether the position has moved, or may have."""
+        return self.end is None or self.end.offset > self.start.offset
+
+
+class ReleaseJournal(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The spans of one writer, oldest first. `revision` identifies the newest of several copies."""
+
+    app: str = ""
+    stage: str = ""
+    target: str = ""  # without credentials
+    node: str = ""  # that the target topic records as the origin
+    revision: int = 0
+    spans: tuple[Span, ...] = ()
+
+    @property
+    def text(self) -> str:
+        """The stored form. It is a JSON object, because older versions read it as the claim of another target."""
+        packed = zlib.compress(msgspec.msgpack.encode(self), 9)
+        return msgspec.json.encode({"releases": base64.b64encode(packed).decode()}).decode()
+
+
+def parse_journal(text: str) -> ReleaseJournal:
+    """The inverse of `ReleaseJournal.text`. A missing or corrupt journal is empty."""
+    try:
+        packed = base64.b64decode(msgspec.json.decode(text, type=dict[str, str])["releases"])
+        return msgspec.msgpack.decode(zlib.decompressobj().decompress(packed, DECODED_BYTES_MAX), type=ReleaseJournal)
+    except (msgspec.DecodeError, KeyError, ValueError, zlib.error):
+        return ReleaseJournal()
+
+
+def describe_positions(spans: Iterable[Span], shown_max: int = 3) -> str:
+    """Such as `readings 0@480..540, 1@77..`. The end is exclusive, and missing while the span is open."""
+    by_source = dict[str, list[str]]()
+    for span in spans:
+        end = "" if span.end is None else span.end.offset
+        by_source.setdefault(span.source, []).append(f"{span.partition}@{span.start.offset}..{end}")
+    return "; ".join(
+        f"{source} {', '.join(ranges[:shown_max])}{', …' if ranges[shown_max:] else ''}"
+        for source, ranges in by_source.items()
+    )
+
+
+def period_of(spans: Iterable[Span]) -> tuple[int, int]:
+    """The period that covers these reported spans."""
+    periods = [span.period_ms for span in spans if span.period_ms]
+    return min(start for start, _ in periods), max(end for _, end in periods)
+
+
+def time_text(time_ms: int) -> str:
+    """A time in UTC, in the form that `--from` and `--until` accept."""
+    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+class Rejection(msgspec.Struct, frozen=True):
+    """A release that was rolled back automatically or cancelled."""
+
+    ended_at: float | None = None  # of its rollback, wall clock
+    is_unchanged: bool = False  # the restored release runs the stage in the same way
+
+
+class Verdicts(msgspec.Struct, frozen=True):
+    """Response of GET /v1/self/stage/releases: the release of the calling run, and the verdicts on the app's releases.
+
+    `code` is a digest of the run's files and settings. Releases that are neither `untested` nor `rejected` stand.
+    """
+
+    release: int
+    name: str
+    code: str = ""
+    untested: frozenset[int] = frozenset()
+    rejected: dict[int, Rejection] = {}
+    schema: str = "hw.self.releases/1"

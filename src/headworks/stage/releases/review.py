@@ -1,0 +1,82 @@
+"""Decides what a stage does about the spans of other releases. Pure.
+
+| spans of a rejected release                     | result                                                |
+|-------------------------------------------------|-------------------------------------------------------|
+| same transform, or no record processed          | kept                                                  |
+| nothing written since their start               | the position moves back                               |
+| written, and the target overwrites rows by key  | the position moves back; an incident names other rows |
+| anything else                                   | an incident with the range and the repair             |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from headworks.model.releases.record_spans import Span, Verdicts
+from headworks.model.stage.positions import Position, topic_id
+
+
+class Reader(NamedTuple):
+    """The running delivery. `chain_sources` are the topics that the stages of its chain should read."""
+
+    transform: str
+    source: str
+    can_rewind: bool
+    is_idempotent: bool = False
+    chain_sources: Collection[str] = ()
+
+
+class Review(NamedTuple):
+    """The spans that can be settled. `point` has the positions to return to, or is None if that is not possible."""
+
+    kept: list[Span]
+    rejected: list[Span]
+    point: dict[int, Span] | None
+
+
+def review(spans: Sequence[Span], verdicts: Verdicts, reader: Reader) -> Review:
+    """`spans`: those of this instance's partitions, oldest first.
+
+    A stage that has moved to a node with an older release does not wait for the verdict on the newer one. It processes
+    a span without output again at once, as it would have done had the deployment been slower.
+    """
+    kept, rejected, undecided = list[Span](), list[Span](), list[Span]()
+    for span in spans:
+        if span.state != "trial" or span.release == verdicts.release:
+            continue
+        rejection = verdicts.rejected.get(span.release)
+        is_same = span.transform == reader.transform
+        if rejection is None and span.release in verdicts.untested:
+            if span.release > verdicts.release and not is_same:
+                undecided.append(span)
+        elif rejection is None or rejection.is_unchanged or is_same or not _has_effect(span, reader):
+            kept.append(span)
+        else:
+            rejected.append(span)
+    if undecided and not rejected:
+        point = _rollback_point(spans, undecided, reader._replace(is_idempotent=False))
+        return Review(kept, undecided if point else [], point)
+    return Review(kept, rejected, _rollback_point(spans, rejected, reader) if rejected else None)
+
+
+def _has_effect(span: Span, reader: Reader) -> bool:
+    """Whether it has written results, or consumed records that the restored release would have read."""
+    is_needed = span.source == reader.source or span.source in reader.chain_sources
+    return span.has_output or (span.has_input and is_needed)
+
+
+def _rollback_point(spans: Sequence[Span], rejected: Sequence[Span], reader: Reader) -> dict[int, Span] | None:
+    """The first rejected span of each partition, if the source can be read again from their starts."""
+    since = spans[spans.index(rejected[0]) :]
+    if not reader.can_rewind or (any(span.has_output for span in since) and not reader.is_idempotent):
+        return None
+    if any(span.source != reader.source and span.source in reader.chain_sources for span in rejected):
+        return None  # these records have bypassed an upstream stage, so they are not in the current source
+    first = {span.partition: span for span in reversed(rejected) if span.source == reader.source}
+    return first or None
+
+
+def is_same_history(before: Position, now: Position) -> bool:
+    """Whether two positions in a topic can be compared, which they cannot after it was recreated."""
+    return topic_id(before.note) == topic_id(now.note)

@@ -1,0 +1,99 @@
+"""The releases of stages: the verdicts that a stage needs, and the records that each release has processed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from itertools import groupby
+from pathlib import Path
+from typing import Self
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks.core.releases.stage_verdicts import verdicts_for
+from headworks.errors import NotFound
+from headworks.model.cluster.merged_response import MergedResponse
+from headworks.model.releases.record_spans import VERDICTS_PATH, ReleaseJournal, SpanState, Verdicts
+from headworks.system.api.context import ApiContext
+from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.request_body import unit_of
+from headworks.system.stage import memory
+from headworks.system.stage.release_journals import journals_in
+
+
+@endpoint("GET", VERDICTS_PATH)
+async def verdicts(context: ApiContext, http: Http) -> Verdicts:
+    """Get the release of the calling stage, and the releases of its app that are untested or were rejected."""
+    caller, state, apps = unit_of(context, http), context.controller.state, context.nodes.apps
+    cluster = apps.registry.apps.get(caller.app) if apps is not None and apps.has(caller.app) else None
+    instance = state.instances.get(caller.instance)
+    if instance is None or (response := verdicts_for(state, instance, cluster)) is None:
+        raise NotFound("cannot look up the release: this unit does not belong to a deployed app")
+    return response
+
+
+class ProcessedRange(msgspec.Struct, frozen=True):
+    """The positions in one partition. `end` is exclusive, and null until another release continues there."""
+
+    partition: int
+    start: int
+    end: int | None
+
+
+class ProcessedRecords(msgspec.Struct, frozen=True):
+    """The records that a release has processed for one target of a stage. `has_output`: it has written results."""
+
+    release: int
+    name: str
+    stage: str
+    source: str
+    target: str
+    ranges: list[ProcessedRange]
+    began_at: float
+    ended_at: float | None
+    has_output: bool
+    state: SpanState
+    revision: int  # of the journal, of which a stage leaves a copy on each node that it has run on
+    node: str = ""
+
+
+class ReleaseRecords(MergedResponse, frozen=True):
+    """Response of GET /v1/release-records, oldest first."""
+
+    records: list[ProcessedRecords]
+    schema: str = "hw.release-records/1"
+
+    @classmethod
+    def joined(cls, answers: Mapping[str, Self], here: str, query: Mapping[str, str]) -> Self:
+        entries = [replace(entry, node=node) for node, answer in answers.items() for entry in answer.records]
+        entries.sort(key=lambda entry: entry.revision)
+        newest = {(entry.stage, entry.target, entry.release, entry.began_at): entry for entry in entries}
+        return cls(sorted(newest.values(), key=lambda entry: entry.began_at))
+
+
+@endpoint("GET", "/v1/release-records", role="viewer", query=("app",), anywhere=True)
+async def release_records(context: ApiContext, http: Http) -> ReleaseRecords:
+    """List the records that each release of an app has processed in its stages."""
+    stored = await asyncio.to_thread(memory.load, Path(context.home))
+    journals = journals_in(stored, http.query_params.get("app", ""))
+    entries = [entry for journal in journals for entry in _entries(journal)]
+    return ReleaseRecords(sorted(entries, key=lambda entry: entry.began_at))
+
+
+def _entries(journal: ReleaseJournal) -> Iterator[ProcessedRecords]:
+    for (release, source, began_ms), group in groupby(journal.spans, lambda at: (at.release, at.source, at.began_ms)):
+        spans = list(group)
+        yield ProcessedRecords(
+            release=release,
+            name=spans[0].name,
+            stage=journal.stage,
+            source=source,
+            target=journal.target,
+            ranges=[ProcessedRange(at.partition, at.start.offset, at.end.offset if at.end else None) for at in spans],
+            began_at=began_ms / 1000,
+            ended_at=spans[0].ended_ms / 1000 or None,
+            has_output=any(span.has_output for span in spans),
+            state=max(spans, key=lambda span: span.state != "kept").state,
+            revision=journal.revision,
+        )
