@@ -12,7 +12,7 @@ from contextlib import suppress
 from types import SimpleNamespace
 
 from headworks.errors import Conflict, Unavailable
-from headworks.streams.client.interface import END, OffsetAndMetadata
+from headworks.streams.client.interface import END, HIGH_WATERMARK, OffsetAndMetadata
 
 FETCH_RECORDS_MAX = 8
 ATTEMPTS = 3
@@ -45,7 +45,8 @@ class SimulatedCluster:
 
     def offsets(self, places, at):
         self.before_request()
-        return {(topic, number): len(self.logs[topic][number]) if at == END else 0 for topic, number in places}
+        is_end = at in (END, HIGH_WATERMARK)
+        return {(topic, number): len(self.logs[topic][number]) if is_end else 0 for topic, number in places}
 
     def fetch(self, places, wait_ms=0):
         self.before_request()
@@ -91,6 +92,9 @@ class SimulatedTransactions:
         self._cluster.append(topic, records)
         self._cluster.before_request()  # the response may be lost
         return 0.0
+
+    def commit(self, group, places, metadata):
+        self.commit_moves([(group, places, metadata)])
 
     def commit_moves(self, moves):
         self._commit(moves)

@@ -27,7 +27,7 @@ from headworks.operations.recompute.chain import STILL_OPEN, Order
 from headworks.operations.recompute.plan import Plan
 from headworks.operations.topics.stage_replay import counting_twice, find_stage, run_program, stopped
 from headworks.stage.recompute.messages import IMPOSSIBLE
-from headworks.stage.releases.resend import Finding, Outcome, Repair
+from headworks.stage.releases.resend import Finding, Findings, Repair
 from headworks.system.runs.spawn_request import Installation, expand
 from headworks.system.stage import history as stage_history
 from headworks.system.stage import memory as stage_memory
@@ -75,7 +75,7 @@ class _Repair:
         return self._run(self._request)
 
     def _run(self, request: Repair) -> list[Finding]:
-        outcome = run_program(self._client.home, self.unit, self._launch, PROGRAM, request, shape=Outcome)
+        outcome = run_program(self._client.home, self.unit, self._launch, PROGRAM, request, shape=Findings)
         if outcome.error is not None:
             raise from_dict(outcome.error)
         return outcome.findings

@@ -1,7 +1,7 @@
 """The program behind `hw stage repair`: finds the reported spans of a release, and delivers their records again.
 
 Like `stage/replay.py`, it runs with the stage's user, directory and environment, reads a `Repair` from stdin, and
-prints an `Outcome`. The stage's positions do not move, so later records are not repeated.
+prints its `Findings`. The stage's positions do not move, so later records are not repeated.
 """
 
 from __future__ import annotations
@@ -69,14 +69,14 @@ class Finding(msgspec.Struct, frozen=True):
     rejected: int = 0
 
 
-class Outcome(msgspec.Struct, frozen=True):
+class Findings(msgspec.Struct, frozen=True):
     """The targets that were examined, and the error that prevented the others."""
 
     findings: list[Finding]
     error: dict[str, Any] | None = None
 
 
-def repair(request: Repair) -> Outcome:
+def repair(request: Repair) -> Findings:
     """Examine each target, and resend to the chosen ones."""
     findings = list[Finding]()
     try:
@@ -84,8 +84,8 @@ def repair(request: Repair) -> Outcome:
             if finding := _repair_target(route, request):
                 findings.append(finding)
     except Error as error:
-        return Outcome(findings, error.to_dict())
-    return Outcome(findings)
+        return Findings(findings, error.to_dict())
+    return Findings(findings)
 
 
 def _repair_target(route: Route, request: Repair) -> Finding | None:

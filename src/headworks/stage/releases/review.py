@@ -17,7 +17,7 @@ from headworks.model.releases.record_spans import Span, Verdicts
 from headworks.model.stage.positions import Position, topic_id
 
 
-class Reader(NamedTuple):
+class Reviewer(NamedTuple):
     """The running delivery. `chain_sources` are the topics that the stages of its chain should read."""
 
     transform: str
@@ -35,7 +35,7 @@ class Review(NamedTuple):
     point: dict[int, Span] | None
 
 
-def review(spans: Sequence[Span], verdicts: Verdicts, reader: Reader) -> Review:
+def review(spans: Sequence[Span], verdicts: Verdicts, reviewer: Reviewer) -> Review:
     """`spans`: those of this instance's partitions, oldest first.
 
     A stage that has moved to a node with an older release does not wait for the verdict on the newer one. It processes
@@ -46,34 +46,34 @@ def review(spans: Sequence[Span], verdicts: Verdicts, reader: Reader) -> Review:
         if span.state != "trial" or span.release == verdicts.release:
             continue
         rejection = verdicts.rejected.get(span.release)
-        is_same = span.transform == reader.transform
+        is_same = span.transform == reviewer.transform
         if rejection is None and span.release in verdicts.untested:
             if span.release > verdicts.release and not is_same:
                 undecided.append(span)
-        elif rejection is None or rejection.is_unchanged or is_same or not _has_effect(span, reader):
+        elif rejection is None or rejection.is_unchanged or is_same or not _has_effect(span, reviewer):
             kept.append(span)
         else:
             rejected.append(span)
     if undecided and not rejected:
-        point = _rollback_point(spans, undecided, reader._replace(is_idempotent=False))
+        point = _rollback_point(spans, undecided, reviewer._replace(is_idempotent=False))
         return Review(kept, undecided if point else [], point)
-    return Review(kept, rejected, _rollback_point(spans, rejected, reader) if rejected else None)
+    return Review(kept, rejected, _rollback_point(spans, rejected, reviewer) if rejected else None)
 
 
-def _has_effect(span: Span, reader: Reader) -> bool:
+def _has_effect(span: Span, reviewer: Reviewer) -> bool:
     """Whether it has written results, or consumed records that the restored release would have read."""
-    is_needed = span.source == reader.source or span.source in reader.chain_sources
+    is_needed = span.source == reviewer.source or span.source in reviewer.chain_sources
     return span.has_output or (span.has_input and is_needed)
 
 
-def _rollback_point(spans: Sequence[Span], rejected: Sequence[Span], reader: Reader) -> dict[int, Span] | None:
+def _rollback_point(spans: Sequence[Span], rejected: Sequence[Span], reviewer: Reviewer) -> dict[int, Span] | None:
     """The first rejected span of each partition, if the source can be read again from their starts."""
     since = spans[spans.index(rejected[0]) :]
-    if not reader.can_rewind or (any(span.has_output for span in since) and not reader.is_idempotent):
+    if not reviewer.can_rewind or (any(span.has_output for span in since) and not reviewer.is_idempotent):
         return None
-    if any(span.source != reader.source and span.source in reader.chain_sources for span in rejected):
+    if any(span.source != reviewer.source and span.source in reviewer.chain_sources for span in rejected):
         return None  # these records have bypassed an upstream stage, so they are not in the current source
-    first = {span.partition: span for span in reversed(rejected) if span.source == reader.source}
+    first = {span.partition: span for span in reversed(rejected) if span.source == reviewer.source}
     return first or None
 
 

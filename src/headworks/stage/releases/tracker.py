@@ -36,7 +36,7 @@ from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.recompute.topic_snapshot import TopicSnapshot
 from headworks.stage.releases.incident_text import incident_text
 from headworks.stage.releases.journal_store import JournalStore
-from headworks.stage.releases.review import Reader, is_same_history, review
+from headworks.stage.releases.review import Reviewer, is_same_history, review
 from headworks.stage.route import Route
 from headworks.unit.calls import Endpoint, call, variable
 
@@ -153,7 +153,7 @@ class ReleaseTracker:
         if self._store is None or self._verdicts is None:
             return
         spans = [span for span in self._journal.spans if self._route.chain.has(span.partition)]
-        kept, rejected, first = review(spans, self._verdicts, self._reader(can_rewind=rewind is not None))
+        kept, rejected, first = review(spans, self._verdicts, self._reviewer(can_rewind=rewind is not None))
         if not (kept or rejected):
             return
         periods = self._periods(rejected)
@@ -173,14 +173,14 @@ class ReleaseTracker:
 
         self._change_spans(change)
 
-    def _reader(self, *, can_rewind: bool) -> Reader:
+    def _reviewer(self, *, can_rewind: bool) -> Reviewer:
         """Moving back would discard the state of a query. A captured change that was acknowledged is gone."""
         assert self._verdicts is not None
         route, spec = self._route, self._route.spec
         is_replayable = SOURCES[route.source.kind].replayable and not spec.is_capture
         can_rewind = can_rewind and is_replayable and not state_references(spec.sql, spec.lookups).names
         transform = transform_digest(route, self._verdicts.code)
-        return Reader(transform, self._source, can_rewind, is_idempotent_target(route.target), spec.wiring.values())
+        return Reviewer(transform, self._source, can_rewind, is_idempotent_target(route.target), spec.wiring.values())
 
     def _checked_point(
         self, first: Mapping[int, Span], periods: Mapping[object, tuple[int, int]]
