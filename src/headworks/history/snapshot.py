@@ -20,8 +20,10 @@ from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.file_index import TIME_MAX, TIME_MIN, FileIndex, Summary, may_have_keys
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.journal import read_journal
+from headworks.history.files.last_states import read_last_states
 from headworks.history.files.original_files import Head, file_prefix
 from headworks.history.files.recorded_gaps import RecordedGaps
+from headworks.history.files.row_groups import within
 from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
 from headworks.history.files.writers import same_writers
 from headworks.history.inferred_gaps import ArchiveGaps, Continuity
@@ -249,6 +251,13 @@ class ArchiveSnapshot:
     def complete_from_ms(self) -> int:
         """Earlier records have expired from both the archive and the topic; 0 if none have."""
         return max((gap.end_ms for gap in self._unfilled([Gap(0, self._archive_from_ms(), "expired")])), default=0)
+
+    def last_states(self) -> list[pa.Table] | None:
+        """The last rows of each key before `complete_from_ms`; None unless all were kept."""
+        if not (expired_ms := self.complete_from_ms()):
+            return None
+        tables = read_last_states(self.storage, max(expired_ms, self._archive_from_ms()))
+        return tables and [within(rows, range(expired_ms)) for rows in tables]
 
     def topic_suffices_from_ms(self) -> int:
         """From this time on, the archive has no row that the topic lacks, and no correction."""

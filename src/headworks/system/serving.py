@@ -42,6 +42,7 @@ from headworks.system.replicas.guards import await_restart_turn
 from headworks.system.secrets.distribution import SecretDistribution
 from headworks.system.secrets.queued_secrets import SecretInbox
 from headworks.system.transport.server import Server
+from headworks.system.unit_data.collection_spans import CollectionSpans
 from headworks.system.unit_data.station_devices import StationDevices
 
 
@@ -76,6 +77,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
         changes=ChangeRecorder(Path(context.home), controller),
         readers=ReaderWatch(context),
         station_devices=StationDevices(context, secrets),
+        spans=CollectionSpans(context),
         renewal=CertificateRenewal(home, controller, context.proxy, distribution),
     )
 
@@ -104,6 +106,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         context.readers.follow(),
         SecretInbox(context, context.distribution).follow(),
         context.station_devices.follow(),
+        context.spans.run(),
         context.renewal.follow(),
         context.damage.run(),
         health.history.run(),
@@ -126,6 +129,7 @@ async def serve(context: ApiContext, closing: AsyncExitStack) -> None:
     """Serve the API, including the requests that are already queued on its sockets."""
     server = Server(application(context))
     closing.push_async_callback(context.unit_data.close)  # runs last: units send data until the server closes
+    closing.push_async_callback(context.spans.save)
     closing.push_async_callback(server.close)
     closing.callback(context.history.wake_readers)
     closing.callback(context.changes.wake_readers)

@@ -38,11 +38,14 @@ from headworks.model.limits import NAME
 from headworks.model.stage.specs import is_topic
 
 PERIOD_S_MIN, PERIOD_S_MAX = 60, 3660 * DAY_S
+INTERVAL_S_MIN, INTERVAL_S_MAX = 1, 7 * DAY_S
 _KINDS_OF_KEY = {
     "resets": ("increase",),
     "rollover": ("increase",),
     "max_rate": ("increase",),
     "time_unit": ("integral", "time_in"),
+    "interval": ("sum",),
+    "stamped": ("sum",),
 }
 _KEY_LIST = ListFormat(columns=("name",), required=("name",), titles={"name": "key"})
 _TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])")
@@ -81,9 +84,6 @@ def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSp
         declared.refuse((*path, "sql"), f"the statement is longer than {SQL_CHARS_MAX:,} characters")
     check_periods(declared, path, settings.per, settings.period, settings.by)
     _check_columns(declared, path, settings)
-    if settings.hold is None and any(measure.hold is None for measure in settings.measures.values()):
-        hint = "use a few intervals of a polled device, such as `hold: 5m`, or `forever` if it reports only changes"
-        declared.refuse(path, "a report needs `hold`, the time for which a reading is valid", hint, key=True)
     patterns, listed = _keys(declared, path, settings.keys)
     return ReportSpec(
         name,
@@ -155,12 +155,29 @@ def _measure(
         declared.refuse((*path, "decimals"), f"`decimals` must be between 0 and {DECIMALS_MAX}")
     if len(settings.unit) > UNIT_CHARS_MAX or not settings.unit.isprintable():
         declared.refuse((*path, "unit"), f"a unit has up to {UNIT_CHARS_MAX} printable characters")
+    _check_interval(declared, path, settings)
     owner_path, hold_s = (report_path, report.hold) if settings.hold is None else (path, settings.hold)
+    follows_signal = hold_s is None
     if hold_s is None or hold_s == math.inf:
         hold_s = 0.0
     elif not 0.001 <= hold_s <= MEMORY_S:
         declared.refuse((*owner_path, "hold"), "`hold` must be `forever`, or between 1ms and 400d")
-    return settings.to_spec(MeasureSpec, name=name, kind=kind, expression=expression, hold_s=hold_s)
+    return settings.to_spec(
+        MeasureSpec, name=name, kind=kind, expression=expression, hold_s=hold_s, follows_signal=follows_signal
+    )
+
+
+def _check_interval(declared: Declared, path: KeyPath, settings: ReportMeasure) -> None:
+    given = settings.model_fields_set
+    if "interval" not in given:
+        if "stamped" in given:
+            declared.refuse(
+                (*path, "stamped"), "`stamped` needs `interval`", "add one, such as `interval: 15m`", key=True
+            )
+    elif not INTERVAL_S_MIN <= settings.interval <= INTERVAL_S_MAX:
+        declared.refuse((*path, "interval"), "`interval` must be between 1s and 7d")
+    elif "hold" in given:
+        declared.refuse((*path, "hold"), "a total is valid for its `interval`", "remove `hold`", key=True)
 
 
 def _keys(declared: Declared, report_path: KeyPath, entries: list[str]) -> tuple[tuple[str, ...], str]:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from pydantic import Field
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Lifetime, Number, Text
+from headworks.config.schema.history import StoredIn
 from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.section import Section, one_or_many
+from headworks.model.history.reports import MeasureSpec
 
 
 class ReportMeasure(Section):
@@ -36,6 +38,12 @@ class ReportMeasure(Section):
     resets: Boolean = Field(default=False, description="The counter is reset to zero in normal operation.")
     rollover: Number | None = Field(default=None, description="The value at which the counter wraps to zero.")
     max_rate: Number | None = Field(default=None, description="The counter's largest plausible increase per second.")
+    interval: Annotated[Duration, StoredIn(MeasureSpec, "interval_s")] = Field(
+        default=0.0, description="Each reading of a `sum` is the total of an interval of this length."
+    )
+    stamped: Annotated[Literal["start", "end"], StoredIn(MeasureSpec, "stamped")] = Field(
+        default="start", description="Whether the time of such a total is the start or the end of its interval."
+    )
 
 
 class ReportSettings(Section):
@@ -58,8 +66,8 @@ class ReportSettings(Section):
     day_starts: Constant = Field(default="00:00", description="The time at which days, weeks, months and years begin.")
     hold: Lifetime | None = Field(
         default=None,
-        description="Required. How long a value lasts without a further reading: a few intervals of a polled device, "
-        "or `forever` for one that reports only changes or events.",
+        description="How long a value lasts without a further reading: a few intervals of a polled device, or "
+        "`forever` for one that reports only changes. Default: by the kind of each signal.",
     )
     measures: dict[str, ReportMeasure] = Field(description="Up to 20 columns, by name.")
     sql: Constant = Field(default="", description="A SELECT statement that transforms the table `cells`.")

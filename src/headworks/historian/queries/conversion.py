@@ -38,7 +38,7 @@ from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
 
 GROUP_RECORDS_MAX, GROUP_BYTES_MAX = CHUNK_OFFSETS + 8192, 8 << 20  # converted at once
-_CODE = ("historian/queries", "history", "model", "operations/topics", "records", "stage", "streams")
+_CODE = ("historian/queries", "history", "model", "operations/topics", "records", "signals", "stage", "streams")
 _VOLATILE = re.compile(r"random|now|current_|localtime|(date|time|day|epoch)\s*\(\s*\)|strftime", re.IGNORECASE)
 
 
@@ -50,6 +50,7 @@ class _Inferred(msgspec.Struct):
     numeric: list[str] = []
     placeholders: dict[str, str] = {}
     edition: int = 1
+    odd_columns: dict[str, str] = {}
 
 
 class _Converted(msgspec.Struct):
@@ -68,16 +69,18 @@ class _ObservedColumns(Columns):
         super().__init__(pa.schema([]), inferred.edition)
         self._edition = inferred.edition
         self._columns, self._spellings = dict(inferred.columns), dict(inferred.spellings)
+        self._odd_columns = dict(inferred.odd_columns)
         self.numeric, self.unparsed, self.placeholders = set(inferred.numeric), 0, dict(inferred.placeholders)
 
     @classmethod
     def of(cls, schema: pa.Schema, edition: int) -> _ObservedColumns:
         columns = Columns(schema)
-        return cls(_Inferred(columns._columns, columns._spellings, edition=edition))
+        return cls(_Inferred(columns._columns, columns._spellings, edition=edition, odd_columns=columns._odd_columns))
 
     @property
     def inferred(self) -> _Inferred:
-        return _Inferred(self._columns, self._spellings, sorted(self.numeric), self.placeholders, self._edition)
+        numeric = sorted(self.numeric)
+        return _Inferred(self._columns, self._spellings, numeric, self.placeholders, self._edition, self._odd_columns)
 
     def _table(self, records: Sequence[Record], decoded: ColumnValues) -> pa.Table:
         table = super()._table(records, decoded)

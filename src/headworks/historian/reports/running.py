@@ -19,12 +19,13 @@ import pyarrow as pa
 from headworks.client import Client
 from headworks.errors import Error, Refused, Unavailable
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE
+from headworks.historian.collecting_sources import collecting_sources
 from headworks.historian.queries.cache import QueryCache
 from headworks.historian.queries.conversion import TopicConversion, code_versions
 from headworks.historian.reports.ranges import ReportRequest, calendar_of, period_starts, requested_span, with_period
 from headworks.history.archives import archive_of_topic
 from headworks.history.files.file_names import DAY_MS
-from headworks.history.reports.computing import History, Result, compute
+from headworks.history.reports.computing import Expiry, History, Result, compute
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.readings import StoredDays
 from headworks.history.reports.scanning import CONTEXT_MS
@@ -111,7 +112,7 @@ class _Attempt:
         self._client, self._platform, self._report = client, platform, report
         self._cache, self._scratch = cache, scratch
         self._calendar = calendar_of(platform, report)
-        self._gaps = list[range]()
+        self._gaps, self._expiry = list[range](), Expiry()
         self._warnings = list[str]()
 
     def run(self, span: range) -> Steps[ComputedReport]:
@@ -128,7 +129,8 @@ class _Attempt:
             first_ms = next((at for at in times_ms if CLOCK_UNSET_BEFORE * 1000 <= at < span.stop), span.stop - 1)
             starts = self._calendar.starts(report.per, range(first_ms, span.stop))
         labels = topic_labels(platform.units.values(), platform.topics.values(), report.topic)
-        history = History(days, self._gaps, labels, self._cache, (code_versions(), duckdb.__version__))
+        version, sources = (code_versions(), duckdb.__version__), collecting_sources(self._client, report.topic)
+        history = History(days, self._gaps, labels, self._cache, version, sources, self._expiry)
         result = yield from compute(report, self._calendar, starts, history, now_ms=now_ms, scratch=self._scratch)
         result.warnings[:0] = self._warnings
         return ComputedReport(report, self._calendar, range(starts[0], starts[-1]), result)
@@ -155,7 +157,7 @@ class _Attempt:
                 gaps, complete_ms = snapshot.gaps(context), snapshot.complete_from_ms()
                 self._warnings += filter(None, [archive.warning])
         self._gaps = [range(gap.start_ms, gap.end_ms) for gap in gaps if gap.cause not in _DOUBTS]
-        self._gaps += filter(None, [range(complete_ms)])
+        self._expiry = Expiry(complete_ms, snapshot.last_states() if snapshot else None)
         for gap in (gap for gap in gaps if gap.overlaps(span)):
             self._warnings.append(f"the history of {topic} has a gap {gap.describe(self._calendar.zone)}")
         if 0 < span.start < complete_ms:

@@ -9,11 +9,13 @@ Read next: `column_values.py`, `model/records/field_types.py`, and `odd_values.p
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any, NamedTuple
 
+import msgspec
 import pyarrow as pa
 
 from headworks.errors import Refused
@@ -33,9 +35,10 @@ from headworks.model.records.field_types import (
     decimal_type,
 )
 from headworks.model.signals.device_values import is_placeholder
+from headworks.model.signals.validity import INVALID_HEADER, invalid_fields, invalid_header
 from headworks.records.sql.rows import text_or_bytes
 from headworks.records.sql.statements import METADATA_COLUMNS
-from headworks.records.typed_records import field_text
+from headworks.records.typed_records import decode_fields, field_text
 from headworks.streams.log.record_batch import Record
 
 TIME = pa.timestamp("ms", "UTC")
@@ -107,9 +110,10 @@ class Columns:
         declared = decoded.declared
         keys = key_column(record.key for record in records)
         arrays = {"key": keys, "time": pa.array([record.timestamp_ms for record in records], TIME)}
-        odd = dict[str, list[Any]]()
+        odd, marked = dict[str, list[Any]](), defaultdict[int, list[str]](list)
         for name in dict.fromkeys([*self._columns, *declared]):
-            values, before = decoded.column(name), self._columns.get(name)
+            values = given = decoded.column(name)
+            before = self._columns.get(name)
             if declared.get(name) is None and (before is None or before.type != TEXT) and str in map(type, values):
                 values = self._without_placeholders(name, values)
             if (column := _column(values, before, declared.get(name))) is None:
@@ -121,9 +125,16 @@ class Columns:
             arrays[name], self._columns[name] = column
             if column[1].type == TEXT and not declared.get(name) and _NUMBERS.intersection(map(type, values)):
                 self.mixed.add(name)
+            for row in _nulled_placeholders(given, values):
+                marked[row].append(name)
         for name, values in odd.items():
             if any(value is not None for value in values):
                 arrays[self._text_column(name, arrays)] = _array(values, TEXT)
+        for row, names in _null_readings(records, arrays):
+            marked[row] += names
+        if marked:
+            arrays["headers"] = _array(_with_invalid(decoded.column("headers"), marked), TEXT)
+            self._columns["headers"] = ColumnState(TEXT)
         schema = self.schema
         return pa.Table.from_arrays([arrays[name] for name in schema.names], schema=schema)
 
@@ -163,6 +174,31 @@ class Columns:
                 taken.add(name.casefold())
             names.append(name)
         return names
+
+
+def _nulled_placeholders(given: list[Any], stored: list[Any]) -> list[int]:
+    if stored is given:
+        return []
+    return [row for row, value in enumerate(given) if stored[row] is None and is_placeholder(value)]
+
+
+def _null_readings(records: Sequence[Record], arrays: dict[str, pa.Array]) -> Iterator[tuple[int, list[str]]]:
+    """The rows and fields of a device's records that consist of nulls."""
+    fields = [array for name, array in arrays.items() if name not in METADATA_COLUMNS]
+    if fields and all(array.null_count for array in fields):
+        presences = zip(*(array.is_valid().to_pylist() for array in fields), strict=True)
+        for row in (row for row, has_value in enumerate(map(any, presences)) if not has_value):
+            if records[row].key and (names := list(decode_fields(records[row].value) or ())):
+                yield row, names
+
+
+def _with_invalid(headers: list[str | None], marked: dict[int, list[str]]) -> list[str | None]:
+    """Without this header, an outage marker that became null could not be told from a missing field."""
+    for row, names in marked.items():
+        known = msgspec.json.decode(headers[row] or "{}")
+        known[INVALID_HEADER] = invalid_header([*invalid_fields(known.get(INVALID_HEADER, "")), *names])
+        headers[row] = msgspec.json.encode(known).decode()
+    return headers
 
 
 def _column(

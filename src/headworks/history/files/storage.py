@@ -61,6 +61,12 @@ class Storage(Protocol):
     def write_expiry(self, data: bytes) -> None:
         """Replace the mark durably."""
 
+    def read_states(self) -> bytes:
+        """The file of `last_states.py`; empty if there is none."""
+
+    def write_states(self, data: bytes) -> None:
+        """Replace that file durably."""
+
     def delete(self, file: StoredFile) -> None:
         """The file may reappear after a power cut."""
 
@@ -72,6 +78,7 @@ class DirectoryStorage:
         self.directory, self.prefix = directory, prefix
         self._index = directory / f"{ARCHIVE_INDEX}{prefix}"
         self._expiry = directory / f".{prefix}.expired"
+        self._states = directory / f".{prefix}.states"
 
     def reading(self) -> AbstractContextManager[object]:
         return locked(self.directory, shared=True)
@@ -125,6 +132,14 @@ class DirectoryStorage:
 
     def write_expiry(self, data: bytes) -> None:
         files.replace(self._expiry, data, durable=True, mode=0o666)
+
+    def read_states(self) -> bytes:
+        with suppress(FileNotFoundError):
+            return self._states.read_bytes()
+        return b""
+
+    def write_states(self, data: bytes) -> None:
+        files.replace(self._states, data, durable=True, mode=0o666, shared=True)
 
     def delete(self, file: StoredFile) -> None:
         os.unlink(file.location)

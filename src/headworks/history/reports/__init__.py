@@ -6,7 +6,8 @@ periods.py    the boundaries of shifts, days and months, and the grid of one req
 readings.py   the values of the measures for one day, sorted by key and time
 summaries.py  reduces them to runs of readings, and caches these
 series.py     books the runs of one key, and the time between them, to the cells
-counters.py   turns the runs of a counter into increases
+lifetimes.py  how long a reading counts for a measure
+counters.py   turns the runs of a counter into increases, which `counter_series.py` books
 cells.py      the totals of one group, with their coverage and notes
 grouping.py   selects the keys, and finds their groups; `ledger.py` has the series and totals of all
 table.py      the result

@@ -4,14 +4,27 @@ from __future__ import annotations
 
 import math
 from array import array
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from headworks.model.history.reports import MeasureSpec
 
 NAMED_KEYS_MAX = 3  # in a note
 SIGNIFICANT_DIGITS, INCREASE_DECIMALS = 12, 7  # the rest is the rounding error of sums and differences
-NoteKind = Literal["missing", "reset", "jump", "glitch", "estimated"]
+NoteKind = Literal[
+    "missing", "reset", "jump", "glitch", "estimated", "uncertain", "unknown", "repeated", "skipped", "straddling"
+]
+COUNTER_GUESSES: tuple[NoteKind, ...] = ("reset", "jump", "glitch", "estimated")
+_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling")
+_PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introduces the keys
+    "missing": ("data missing", "from"),
+    "estimated": ("estimated", "for"),
+    "uncertain": ("uncertain readings", "from"),
+    "unknown": ("unknown interval", "of"),
+    "repeated": ("repeated reading", "of"),
+    "skipped": ("skipped interval", "of"),
+    "straddling": ("interval spans periods", "for"),
+}
 
 
 class Occurrences(NamedTuple):
@@ -55,10 +68,9 @@ class Totals:
         first_ms, earlier = keys.get(key, (time_ms, 0))
         keys[key] = Occurrences(min(first_ms, time_ms), earlier + times)
 
-    @property
-    def guessed(self) -> set[int]:
-        """The cells with a note about a counter."""
-        return {cell for cell, notes in self.notes.items() if notes.keys() - {"missing"}}
+    def noted(self, kinds: Iterable[NoteKind]) -> set[int]:
+        """The cells with a note of one of these kinds."""
+        return {cell for cell, notes in self.notes.items() if not notes.keys().isdisjoint(kinds)}
 
     def merged(self, parts: Sequence[Sequence[int]]) -> Totals:
         """The totals with one cell for each list of cells."""
@@ -104,12 +116,13 @@ class Totals:
             named = []
             for key, (first_ms, times) in sorted(keys.items())[:NAMED_KEYS_MAX]:
                 words = [key or "(no key)"] if names_keys else []
-                if kind not in ("missing", "estimated"):
+                if kind not in _UNTIMED:
                     words.append(f"at {clock(first_ms)}" if times == 1 else f"{times:,} times from {clock(first_ms)}")
                 named.append(" ".join(words))
             others = f" and {len(keys) - NAMED_KEYS_MAX:,} more" if len(keys) > NAMED_KEYS_MAX else ""
-            prefix = {"missing": "data missing from", "estimated": "estimated for"}.get(kind, f"{kind} of")
-            yield f"{prefix if names_keys else kind} {', '.join(named)}{others}".strip()
+            phrase, preposition = _PHRASES.get(kind, (kind, "of"))
+            prefix = f"{phrase} {preposition}" if names_keys else phrase
+            yield f"{prefix} {', '.join(named)}{others}".strip()
 
 
 def _rounded(value: float) -> float | None:

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 from functools import partial
 
 from headworks.errors import Refused
+from headworks.history.files.series_keys import record_key
 from headworks.history.reports.cells import Totals
+from headworks.history.reports.counter_series import CounterSeries
 from headworks.history.reports.grouping import Group, Grouping
 from headworks.history.reports.periods import Grid
-from headworks.history.reports.series import CounterSeries, Membership, Series
-from headworks.history.reports.series_keys import record_key
-from headworks.history.reports.summaries import Summaries, Summary
+from headworks.history.reports.series import IntervalSeries, Membership, Series
+from headworks.history.reports.summaries import Run, Summaries, Summary
 from headworks.history.reports.table import VALUES_MAX
 from headworks.model.history.reports import ReportSpec
 from headworks.model.signals.devices import Labels
@@ -22,7 +24,10 @@ KEY_PERIODS_MAX = 10_000_000  # keys times measures times periods
 class Ledger:
     """The series of each measure and key, and the totals of each group."""
 
-    def __init__(self, report: ReportSpec, grid: Grid, grouping: Grouping, summaries: Summaries) -> None:
+    def __init__(
+        self, report: ReportSpec, grid: Grid, grouping: Grouping, summaries: Summaries, expired_ms: int = 0
+    ) -> None:
+        self._expired_ms = expired_ms
         self._measures, self._grid, self.grouping, self._summaries = report.measures, grid, grouping, summaries
         self._groups = dict[Group, list[Totals]]()
         self.series = [dict[str, Series | None]() for _ in report.measures]  # None for a key of another measure
@@ -35,17 +40,35 @@ class Ledger:
 
     def add(self, summary: Summary) -> None:
         """Book the runs of all measures."""
+        for series, run in self._with_series(summary):
+            series.add(run)
+
+    def resume(self, summary: Summary) -> None:
+        """Begin with the last readings that have expired."""
+        for series, run in self._with_series(summary):
+            series.resume(run, self._expired_ms)
+
+    def keys_that_need(self, start_ms: int) -> list[set[str]]:
+        """For each measure, the series whose cells the readings from a time after the range on can still change."""
+        return [{key for key, series in known.items() if series and series.needs(start_ms)} for known in self.series]
+
+    def was_steady(self, key: str) -> bool:
+        """Whether a device may have had a value when the history begins, from a reading that has expired."""
+        timeline = self._summaries.timeline(key)
+        return bool(self._expired_ms) and timeline.is_steady_at(self._expired_ms)
+
+    def _with_series(self, summary: Summary) -> Iterator[tuple[Series, Run]]:
         for number, runs in enumerate(summary):
             known = self.series[number]
             for run in runs:
                 if series := known[run.key] if run.key in known else self._create(number, run.key):
-                    series.add(run)
+                    yield series, run
 
-    def finish(self) -> dict[Group, list[Totals]]:
-        """The totals."""
+    def finish(self, expired_keys: Iterable[str] = ()) -> dict[Group, list[Totals]]:
+        """The totals. All readings of the `expired_keys` are gone."""
         for number, known in enumerate(self.series):
             seen = set(map(record_key, known))
-            for key in self.grouping.listed:
+            for key in dict.fromkeys((*self.grouping.listed, *expired_keys)):
                 if key not in seen:
                     self._create(number, key)
             for series in filter(None, known.values()):
@@ -60,10 +83,13 @@ class Ledger:
             _check_size(self._key_periods, KEY_PERIODS_MAX, "combinations of key, measure and period")
             name = record_key(key)
             membership = Membership(name, name in self.grouping.listed, partial(self._totals_for, number, name, {}))
+            arguments = measure, self._grid, membership, self._summaries.timeline(key)
             if measure.kind == "increase":
-                series = CounterSeries(measure, self._grid, membership, partial(self._summaries.readings_of, number))
+                series = CounterSeries(*arguments, partial(self._summaries.readings_of, number))
             else:
-                series = Series(measure, self._grid, membership)
+                series = IntervalSeries(*arguments) if measure.interval_s else Series(*arguments)
+            if self.was_steady(key):
+                series.expect_from(self._expired_ms)
         self.series[number][key] = series
         return series
 

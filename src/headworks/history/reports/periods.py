@@ -86,8 +86,8 @@ class Grid:
     def __init__(self, starts: Sequence[int], shifts: dict[int, str], gaps: Sequence[range], now_ms: int) -> None:
         self.start_ms, self.end_ms = starts[0], min(starts[-1], now_ms)
         self.now_ms, self._starts = now_ms, starts
-        self._gap_edges = sorted({edge for gap in gaps for edge in (gap.start, gap.stop)})
-        inner = (edge for edge in (*starts, *shifts, *self._gap_edges) if self.start_ms < edge < self.end_ms)
+        gap_edges = (edge for gap in gaps for edge in (gap.start, gap.stop))
+        inner = (edge for edge in (*starts, *shifts, *gap_edges) if self.start_ms < edge < self.end_ms)
         self.edges = sorted({self.start_ms, *inner, self.end_ms})
         numbers, shift_starts = dict[Cell, int](), sorted(shifts)
         self.cell_of = list[int]()  # by slot
@@ -123,8 +123,3 @@ class Grid:
     def edges_within(self, span: range) -> list[int]:
         """The edges that divide a span."""
         return self.edges[bisect_right(self.edges, span.start) : bisect_left(self.edges, span.stop)]
-
-    def before_gap(self, start_ms: int, end_ms: int) -> int:
-        """The end of an interval, or the first edge of a gap in it. A lost record may have superseded a value."""
-        index = bisect_right(self._gap_edges, start_ms)
-        return min([end_ms, *self._gap_edges[index : index + 1]])

@@ -23,15 +23,18 @@ from headworks.history.database import CHUNK_BYTES, RowDatabase, expression, ide
 from headworks.history.files.day_files import ORDER, day_numbers
 from headworks.history.files.external_sort import FAN_IN, merged_runs, regrouped, sorted_tables
 from headworks.history.files.file_names import DAY_MS
+from headworks.history.files.invalid_rows import has_invalid, has_quality, is_void, trace_columns
 from headworks.history.files.row_groups import ANY_KEY, row_groups, within
+from headworks.history.files.series_keys import origins, series_keys
 from headworks.history.files.storage import StoredFile
-from headworks.history.reports.series_keys import origins, series_keys
 from headworks.history.snapshot import ArchiveSnapshot
 from headworks.model.cluster.origin import NODE_LABEL
 from headworks.model.history.reports import MeasureSpec
+from headworks.model.signals.validity import QUALITY
 
 LABELS = "labels"  # the column with a JSON array of the label fields; those of the measures are numbered
-_QUALITY, _ORIGIN = "quality", "headworks.origin"
+UNCERTAIN = "uncertain"
+_ORIGIN, _BAD, _VOID = "headworks.origin", "headworks.bad", "headworks.void"
 _VOLATILE = re.compile(r"now|today|ago|random|uuid(v[47])?|(gen_random|current|get_current|transaction)_.*")
 
 
@@ -100,6 +103,11 @@ class StoredDays:
         return sorted(keys)
 
 
+def table_source(rows: pa.Table) -> Source:
+    """Rows in memory."""
+    return Source(rows.schema, lambda columns, _: [rows.select(columns)])
+
+
 def day_span(day: int) -> range:
     """The milliseconds of a UTC day."""
     return range(day * DAY_MS, (day + 1) * DAY_MS)
@@ -130,19 +138,24 @@ class Readings:
         scratch: Path,
         *,
         per_node: bool = False,
+        null_marking_keys: Sequence[str] = (),
     ) -> None:
         self._measures, self._database, self._scratch = measures, database, scratch
         self.per_node, self._has_node_label = per_node, NODE_LABEL in label_fields
         self.fields = {name.lower() for name in label_fields if name != NODE_LABEL}
+        self._null_marking_keys = pa.array(null_marking_keys, pa.string())
         self._selects = list[str]()
+        self._measured = list[set[str]]()  # the columns of each measure
         for number, measure in enumerate(measures):
             try:
-                self._selects.append(f"{_value_sql(measure)} as {identifier(str(number))}")
                 columns, functions = names_in(measure.expression)
+                value = _value_sql(measure, _invalid_column(number), tests_quality=QUALITY in columns)
             except (duckdb.Error, Refused) as error:
                 raise _invalid(measure, error) from error
             if volatile := list(filter(_VOLATILE.fullmatch, functions)):
                 raise _invalid(measure, Refused(f"`{min(volatile)}` would change the cells with each request"))
+            self._selects.append(f"{value} as {identifier(str(number))}")
+            self._measured.append(columns)
             self.fields |= columns
         if label_fields:
             self._selects.append(f"json_array({', '.join(map(_label_sql, label_fields))})::varchar as {LABELS}")
@@ -163,20 +176,22 @@ class Readings:
 
     def _values(self, sources: Sequence[Source], keys: KeyFilter) -> Iterator[pa.Table]:
         """The sources have the same columns."""
-        used = {*self.fields, _QUALITY, "time"}
+        used, schema = {*self.fields, "time"}, sources[0].schema
         if self._has_node_label:
             used.add(NODE_LABEL)
-        identifying = ("key", "headers") if self.per_node or self._has_node_label else ("key",)
-        stored = [name for name in sources[0].schema.names if name.lower() in used or name in identifying]
+        traces = {"key", *trace_columns(schema, self.fields)}
+        stored = [name for name in schema.names if name.lower() in used or name in traces]
         absent = used.difference(map(str.lower, stored))
         selected = (_with_keys(rows, keys) for source in sources for rows in source.read(stored, keys.prefixes))
         for rows in regrouped(selected, CHUNK_BYTES):
-            inputs = rows if "key" in used else rows.drop_columns("key")
-            for name in absent:
-                inputs = inputs.append_column(name, pa.nulls(len(rows)))
+            columns = {name: rows[name] for name in stored if name.lower() in used}
+            columns |= {name: pa.nulls(len(rows)) for name in absent}
+            columns |= {_BAD: has_quality(rows, "bad"), _VOID: is_void(rows, self._null_marking_keys)}
+            columns |= {_invalid_column(at): has_invalid(rows, names) for at, names in enumerate(self._measured)}
             if self._has_node_label:
-                inputs = inputs.append_column(_ORIGIN, origins(rows))
-            values = self._evaluated(inputs).add_column(0, "time", rows["time"].cast(pa.int64()))
+                columns[_ORIGIN] = origins(rows)
+            values = self._evaluated(pa.table(columns)).append_column(UNCERTAIN, has_quality(rows, "uncertain"))
+            values = values.add_column(0, "time", rows["time"].cast(pa.int64()))
             yield values.add_column(0, "key", series_keys(rows, per_node=self.per_node))
 
     def _evaluated(self, inputs: pa.Table) -> pa.Table:
@@ -197,17 +212,23 @@ def _label_sql(name: str) -> str:
     return identifier(name)
 
 
-def _value_sql(measure: MeasureSpec) -> str:
-    """Text such as "OVER" and infinity are bad readings, and so is a null whose record has the quality `bad`."""
+def _invalid_column(measure: int) -> str:
+    return f"headworks.invalid.{measure}"
+
+
+def _value_sql(measure: MeasureSpec, invalid_column: str, *, tests_quality: bool) -> str:
+    """Text such as "OVER" and infinity are bad readings, and so is a null whose record has bad quality.
+
+    A measure that tests `quality` itself decides what a bad record counts for.
+    """
     given = expression(measure.expression)
     number = f"try_cast({given} as double)"
     if measure.kind == "count":
         number = f"case when typeof({given}) = 'BOOLEAN' then {number} when {given} is not null then 1 end"
     value = f"({number} <> 0)::double" if measure.kind in ("time_in", "starts") else number
-    return (
-        f"case when isfinite({number}) then {value} "
-        f"when {given} is not null or {_QUALITY}::varchar = 'bad' then 'nan'::double end"
-    )
+    is_usable = f"isfinite({number})" if tests_quality else f"isfinite({number}) and not {identifier(_VOID)}"
+    is_bad = f"{given} is not null or {identifier(_BAD)} or {identifier(invalid_column)}"
+    return f"case when {is_usable} then {value} when {is_bad} then 'nan'::double end"
 
 
 def _invalid(measure: MeasureSpec, error: Exception) -> Refused:

@@ -1,7 +1,7 @@
 """Reads the days of a range, and as many around it as its keys need.
 
 A cell must not depend on the requested range. So each key is resumed from its last reading before the range, however
-old, and a counter is followed until its next reading. The list of each day's keys finds these cheaply.
+old, and followed until its next reading if that matters. The list of each day's keys finds these cheaply.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from headworks.history.reports.counters import EXCURSION_MS_MAX, PACE_DAYS, look
 from headworks.history.reports.ledger import Ledger
 from headworks.history.reports.periods import Grid
 from headworks.history.reports.readings import day_span
-from headworks.history.reports.series import MEMORY_MS
 from headworks.history.reports.summaries import Run, Summaries, is_good
 from headworks.model.history.reports import ReportSpec
+from headworks.signals.timelines import MEMORY_MS
 
 CONTEXT_MS = MEMORY_MS + EXCURSION_MS_MAX + (PACE_DAYS + 2) * DAY_MS  # beyond a range, in which a reading can affect it
 _QUALITY, _VALUE = ":quality", ":value"  # no label has such a name
@@ -31,10 +31,10 @@ class Scan:
         self._grid, self._summaries, self._ledger = grid, summaries, ledger
         counters = [measure for measure in report.measures if measure.kind == "increase"]
         oldest = bisect_left(days, (grid.start_ms - CONTEXT_MS) // DAY_MS)
-        first = bisect_left(days, (grid.start_ms - max(map(lookback_ms, counters), default=0)) // DAY_MS)
-        end = bisect_left(days, -(-grid.end_ms // DAY_MS))
-        self._before, self._within = days[oldest:first], days[first:end]
-        self._after = days[end:] if counters else []
+        self._margin_ms = max(round(measure.interval_s * 1000) for measure in report.measures)
+        first = bisect_left(days, (grid.start_ms - max([self._margin_ms, *map(lookback_ms, counters)])) // DAY_MS)
+        end = bisect_left(days, -(-(grid.end_ms + self._margin_ms) // DAY_MS))
+        self._before, self._within, self._after = days[oldest:first], days[first:end], days[end:]
         self._pasts = [_RunsByKey() for _ in report.measures]  # the runs that determine the state after `_before`
 
     def run(self) -> Iterator[str]:
@@ -42,12 +42,15 @@ class Scan:
         yield from self._look_back()
         self._ledger.add([[run for runs in past.values() for run in runs] for past in self._pasts])
         for count, day in enumerate(self._within, 1):
-            edges = self._grid.edges_within(day_span(day))
+            span = day_span(day)
+            edges = self._grid.edges_within(range(span.start - self._margin_ms, span.stop + self._margin_ms))
             for summary in self._summaries.of(day, edges, is_final=self._grid.now_ms not in edges):
                 self._ledger.add(summary)
                 yield f"reading day {count:,} of {len(self._within):,}"
         for day in self._after:
-            yield from self._look_ahead(day)
+            if not any(needed := self._ledger.keys_that_need(day_span(day).start)):
+                break
+            yield from self._look_ahead(day, needed)
 
     def _look_back(self) -> Iterator[str]:
         settled = set[str]()  # the keys that need no earlier day
@@ -80,12 +83,8 @@ class Scan:
             state.update([_QUALITY, _VALUE] if is_good(run) else [_QUALITY])
         return state
 
-    def _look_ahead(self, day: int) -> Iterator[str]:
-        start_ms = day_span(day).start
-        needed = [
-            {key for key, series in known.items() if series and series.needs(start_ms)} for known in self._ledger.series
-        ]
-        if any(needed) and not set[str]().union(*needed).isdisjoint(self._summaries.keys(day)):
+    def _look_ahead(self, day: int, needed: list[set[str]]) -> Iterator[str]:
+        if not set[str]().union(*needed).isdisjoint(self._summaries.keys(day)):
             for summary in self._summaries.of(day):
                 pairs = zip(summary, needed, strict=True)
                 self._ledger.add([[run for run in runs if run.key in keys] for runs, keys in pairs])

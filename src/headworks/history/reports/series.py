@@ -1,24 +1,24 @@
 """Books the runs of one measure and key, and the time between them, to the cells of the key's group. Pure.
 
-A value lasts until the next reading, the edge of a gap, or `hold`. Other time is missing while the key is expected:
-always if it is listed, and otherwise from the period of its first reading until `MEMORY_MS` after its last good one.
+The key's `Timeline` decides for how long a value is valid. Other time is missing while the key is expected: always if
+it is listed, and otherwise from the period of its first reading until `MEMORY_MS` after its last good one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Callable
 from typing import NamedTuple
 
-from headworks.history.reports.cells import Totals
-from headworks.history.reports.counters import EXCURSION_MS_MAX, Counter, Reading, Rise, Step
+from headworks.history.reports.cells import NoteKind, Totals
+from headworks.history.reports.lifetimes import SKIPPED_INTERVALS, centre_offset_ms, lifetime_of, summed_interval_ms
 from headworks.history.reports.periods import Grid
 from headworks.history.reports.summaries import Run, is_good
-from headworks.model.history.reports import MEMORY_S, MeasureSpec
+from headworks.model.history.reports import MeasureSpec
+from headworks.model.signals.validity import UNKNOWN
+from headworks.signals.timelines import MEMORY_MS, NEVER_MS, Timeline
 
-MEMORY_MS = MEMORY_S * 1000
-NEVER_MS = 2**62
 SPARSE_READINGS = 10  # in a row, each after the previous one has expired
+STRADDLING_PARTS = 10  # an interval may cross the end of a period by a tenth, or be a tenth as long as the period
 
 
 class Membership(NamedTuple):
@@ -29,48 +29,65 @@ class Membership(NamedTuple):
     totals_for: Callable[[str | None], Totals | None]
 
 
-class _Arrival(NamedTuple):
-    """The totals that receive the increase up to a counter's reading, and whether readings are missing before it."""
-
-    totals: Totals | None
-    follows_outage: bool = False
-
-
 class Series:
     """Call `add` with each run in order, and then `finish`."""
 
-    def __init__(self, measure: MeasureSpec, grid: Grid, membership: Membership) -> None:
-        self._measure, self._grid, self._membership = measure, grid, membership
-        self._hold_ms, self._kind = measure.hold_ms, measure.kind
+    def __init__(self, measure: MeasureSpec, grid: Grid, membership: Membership, timeline: Timeline) -> None:
+        self._measure, self._grid, self._membership, self._timeline = measure, grid, membership, timeline
+        self._kind = measure.kind
         self._totals = membership.totals_for(None)
         self._labels: str | None = None
         self._booked_ms = -NEVER_MS  # all earlier time is booked
-        self._value, self._expires_ms = 0.0, -NEVER_MS  # of the last good reading
-        self._good_ms = -NEVER_MS
+        self._resumed_ms = -NEVER_MS  # the time of the last expired reading
+        self._good_ms = -NEVER_MS  # the time of the last good reading, to which the following attributes refer
+        self._value, self._is_latest = 0.0, False
+        self._timing, self._lifetime = UNKNOWN, lifetime_of(measure, UNKNOWN)
+        self._doubts = list[NoteKind]()
         self._sparse_count = 0
         self._expected_until_ms = NEVER_MS if membership.is_listed else -NEVER_MS
         self._last_values = dict[tuple[Totals, int], float]()
 
+    def expect_from(self, time_ms: int) -> None:
+        """Count the time from here on as missing until there is a reading."""
+        if not self._membership.is_listed:
+            self._booked_ms, self._expected_until_ms = time_ms, time_ms + MEMORY_MS
+
+    def resume(self, run: Run, expired_ms: int) -> None:
+        """Begin with a reading that has expired. It counts only from `expired_ms` on."""
+        self._relabel(run.labels)
+        totals, self._totals = self._totals, None
+        self._add(run)
+        self._totals, self._resumed_ms = totals, run.last_ms
+        if not self._membership.is_listed:
+            self._booked_ms = max(self._booked_ms, expired_ms)
+
     def add(self, run: Run) -> None:
         """Book the time since the previous run, and the run."""
-        self._advance(run.first_ms)
-        self._relabel(run.labels)
-        if run.first is None:
-            return
+        if run.first_ms > self._resumed_ms:  # a late record may outlast newer ones
+            self._add(run)
+
+    def _add(self, run: Run) -> None:
         slot = self._grid.slot_at(run.first_ms)
-        if slot is not None and run.first_ms >= self._expected_until_ms:
+        if run.first is not None and slot is not None and run.first_ms >= self._expected_until_ms:
             start_ms, end_ms = self._grid.period_at(run.first_ms)
-            self._miss(max(start_ms, self._expected_until_ms), run.first_ms)
+            self._advance(max(start_ms, self._expected_until_ms))
+            self._relabel(run.labels)
             self._expected_until_ms = end_ms
+        self._advance(run.first_ms, run)
+        self._note_skipped(run)
+        self._relabel(run.labels)
         if not is_good(run):
-            self._expires_ms = -NEVER_MS
+            self._is_latest &= run.first is None
             return
         assert run.last is not None
-        if slot is not None and self._totals is not None:
-            self._book_run(self._totals, slot, run)
-            self._count_sparse(self._totals, run)
-        self._value, self._good_ms, self._booked_ms = run.last, run.last_ms, run.last_ms
-        self._expires_ms = self._grid.before_gap(run.last_ms, run.last_ms + self._hold_ms)
+        self._judge(run)
+        if self._totals is not None:
+            self._note_straddling(self._totals, run)
+            if slot is not None:
+                self._book_run(self._totals, slot, run)
+                self._count_sparse(self._totals, run)
+        self._value, self._is_latest = run.last, True
+        self._good_ms = self._booked_ms = run.last_ms
         self._expected_until_ms = max(self._expected_until_ms, run.last_ms + MEMORY_MS)
 
     def finish(self) -> None:
@@ -81,28 +98,85 @@ class Series:
 
     def needs(self, start_ms: int) -> bool:
         """Whether the readings from a time after the range on can still change a cell."""
-        return False
+        if self._booked_ms >= self._grid.end_ms or not self._is_latest:
+            return False
+        if self._measure.hold_s and summed_interval_ms(self._measure, self._timing):
+            return start_ms - self._good_ms <= self._lifetime.hold_ms  # it may reveal a skipped interval
+        soonest = Run("", None, start_ms, 0.0, start_ms, 0.0, 0.0)
+        return self._valid_in_range_ms(soonest) != self._valid_in_range_ms(None)
+
+    def _valid_in_range_ms(self, following: Run | None) -> int:
+        end_ms = self._grid.end_ms
+        return sum(max(0, min(until_ms, end_ms) - from_ms) for from_ms, until_ms in self._valid_parts(following))
+
+    def _judge(self, run: Run) -> None:
+        measure, self._timing = self._measure, self._timeline.timing_at(run.last_ms)
+        self._lifetime = lifetime_of(measure, self._timing)
+        self._doubts = ["uncertain"] if run.doubt == "uncertain" else []
+        if measure.follows_signal and self._timing.kind == "unknown" and not measure.counts_events:
+            self._doubts.append("unknown")
+
+    def _valid_parts(self, following: Run | None) -> list[tuple[int, int]]:
+        """The periods after the last good reading that have a value."""
+        if not self._is_latest:
+            return []
+        return self._timeline.valid_parts(self._good_ms, following.first_ms if following else NEVER_MS, self._lifetime)
 
     def _count_sparse(self, totals: Totals, run: Run) -> None:
         """Tell a `hold` that is too short from an outage."""
         interval_ms = run.first_ms - self._good_ms
-        is_sparse = run.first_ms == run.last_ms and self._hold_ms < interval_ms <= MEMORY_MS
-        self._sparse_count = self._sparse_count + 1 if is_sparse else 0
+        is_sparse = run.first_ms == run.last_ms and self._measure.hold_ms < interval_ms <= MEMORY_MS
+        self._sparse_count = self._sparse_count + 1 if is_sparse and not self._measure.interval_s else 0
         if self._sparse_count == SPARSE_READINGS:
             totals.sparse = totals.sparse or (self._membership.key, interval_ms)
+
+    def _note_skipped(self, run: Run) -> None:
+        """With `hold: 45m`, the coverage does not show that a total of 15 minutes is missing."""
+        interval_ms = self._measure.hold_s and summed_interval_ms(self._measure, self._timing)
+        if not interval_ms or self._totals is None or not self._is_latest or run.first is None:
+            return
+        if SKIPPED_INTERVALS * interval_ms < run.first_ms - self._good_ms <= self._lifetime.hold_ms:
+            due_ms = self._good_ms + round(interval_ms)
+            for cell in {self._grid.cell_of[slot] for slot, _ in self._grid.parts(due_ms, run.first_ms)}:
+                self._totals.note(cell, "skipped", self._membership.key, due_ms)
+
+    def _note_straddling(self, totals: Totals, run: Run) -> None:
+        """A daily total cannot be divided among shifts."""
+        measure, grid = self._measure, self._grid
+        interval_ms = (measure.follows_signal or measure.interval_s) and summed_interval_ms(measure, self._timing)
+        for time_ms in {run.first_ms, run.last_ms} if interval_ms else ():
+            start_ms = time_ms - interval_ms // 2 if measure.interval_s else time_ms
+            margin_ms = interval_ms // STRADDLING_PARTS
+            inner = range(int(start_ms + margin_ms), int(start_ms + interval_ms - margin_ms))
+            for slot, _ in grid.parts(inner.start, inner.stop):
+                period_start_ms, period_end_ms, _ = grid.cells[cell := grid.cell_of[slot]]
+                is_coarse = interval_ms * STRADDLING_PARTS > period_end_ms - period_start_ms
+                crosses = inner.start < period_start_ms or inner.stop > period_end_ms
+                if (crosses and is_coarse) or self._spans_shifts(inner):
+                    totals.note(cell, "straddling", self._membership.key, time_ms)
+
+    def _spans_shifts(self, period: range) -> bool:
+        grid = self._grid
+        cells = {grid.cells[grid.cell_of[slot]] for slot, _ in grid.parts(period.start, period.stop)}
+        return len(cells) > len({cell.start_ms for cell in cells})
 
     def _relabel(self, labels: str | None) -> None:
         if labels != self._labels:
             self._labels, self._totals = labels, self._membership.totals_for(labels)
 
-    def _advance(self, time_ms: int) -> None:
-        start_ms, self._booked_ms = self._booked_ms, max(self._booked_ms, time_ms)
-        held_until_ms = max(start_ms, min(self._expires_ms, time_ms))
-        if (totals := self._totals) is not None:
-            for slot, length_ms in self._grid.parts(start_ms, held_until_ms):
-                self._book_held(totals, slot, length_ms)
-        if held_until_ms < time_ms:
-            self._miss(held_until_ms, min(time_ms, self._expected_until_ms))
+    def _advance(self, time_ms: int, following: Run | None = None) -> None:
+        """Book the time up to `time_ms`. `following` is the next run, if it is known."""
+        booked_ms, self._booked_ms = self._booked_ms, max(self._booked_ms, time_ms)
+        if (totals := self._totals) is None or time_ms <= self._grid.start_ms:
+            return
+        for valid_from_ms, valid_until_ms in self._valid_parts(following):
+            start_ms, end_ms = max(valid_from_ms, booked_ms), min(valid_until_ms, time_ms)
+            if start_ms < end_ms:
+                self._miss(totals, booked_ms, start_ms)
+                for slot, length_ms in self._grid.parts(start_ms, end_ms):
+                    self._book_held(totals, slot, length_ms)
+                booked_ms = end_ms
+        self._miss(totals, booked_ms, time_ms)
 
     def _book_held(self, totals: Totals, slot: int, length_ms: int) -> None:
         cell, kind = self._cover(totals, slot, length_ms), self._kind
@@ -112,6 +186,8 @@ class Series:
             self._last_values[totals, cell] = self._value
         else:
             totals.add(cell, self._value if kind in ("min", "max") else 0.0)
+        for doubt in () if self._measure.counts_events else self._doubts:
+            totals.note(cell, doubt, self._membership.key, 0)
 
     def _book_run(self, totals: Totals, slot: int, run: Run) -> None:
         assert run.first is not None and run.last is not None and run.inner is not None
@@ -125,6 +201,10 @@ class Series:
             totals.add(cell, run.inner)
         elif run.first_ms < run.last_ms:  # the increase is booked once it is final
             totals.add(cell, 0.0)
+        for doubt in self._doubts:
+            totals.note(cell, doubt, self._membership.key, 0)
+        if run.doubt == "repeated":
+            totals.note(cell, "repeated", self._membership.key, run.first_ms - centre_offset_ms(self._measure))
 
     def _cover(self, totals: Totals, slot: int, length_ms: int) -> int:
         """Count time with a value, and return its cell."""
@@ -133,116 +213,29 @@ class Series:
         (totals.missing_ms if self._grid.is_gap[slot] else totals.covered_ms)[cell] += length_ms
         return cell
 
-    def _miss(self, start_ms: int, end_ms: int) -> None:
-        if (totals := self._totals) is None:
-            return
-        for slot, length_ms in self._grid.parts(start_ms, end_ms):
+    def _miss(self, totals: Totals, start_ms: int, end_ms: int) -> None:
+        for slot, length_ms in self._grid.parts(start_ms, min(end_ms, self._expected_until_ms)):
             totals.missing_ms[cell := self._grid.cell_of[slot]] += length_ms
             if not self._grid.is_gap[slot]:
                 totals.note(cell, "missing", self._membership.key, 0)
 
 
-class CounterSeries(Series):
-    """A counter loses nothing in a failed poll. So it covers the time between good readings at most `hold` apart.
+class IntervalSeries(Series):
+    """Each reading is the total of a declared interval, which it covers whether or not the source was collecting.
 
-    With `hold: forever`, it covers time like any other value. `reread` returns all readings of a run.
+    It is booked at the centre of the interval. So a late timestamp, or a day of 23 hours, does not change its period.
     """
 
-    def __init__(
-        self, measure: MeasureSpec, grid: Grid, membership: Membership, reread: Callable[[Run], Sequence[Reading]]
-    ) -> None:
-        super().__init__(measure, grid, membership)
-        self._reread = reread
-        self._counter = Counter[_Arrival](measure, self._book_step)
-        self._next_ms: int | None = None  # the first good reading after the range
+    def _add(self, run: Run) -> None:
+        offset_ms = centre_offset_ms(self._measure)
+        super()._add(run._replace(first_ms=run.first_ms + offset_ms, last_ms=run.last_ms + offset_ms))
 
-    def add(self, run: Run) -> None:
-        """See `Series`."""
-        is_polled, is_continued = not self._measure.holds_forever, run.first_ms - self._good_ms <= MEMORY_MS
-        if not is_good(run):
-            if is_polled and is_continued:
-                self._relabel(run.labels)
-            else:
-                super().add(run)
-            return
-        assert run.first is not None and run.last is not None and run.inner is not None
-        if not is_continued:
-            self._counter.finish()
-        if is_polled:
-            self._expires_ms = run.first_ms if run.first_ms - self._good_ms <= self._hold_ms else -NEVER_MS
-        earlier_totals, follows_outage = self._totals, self._expires_ms < run.first_ms
-        super().add(run)
-        arrival = _Arrival(earlier_totals if is_polled else self._totals, follows_outage)
-        self._counter.add(Reading(run.first_ms, run.first), arrival)
-        if (run.last_ms, run.last) != (run.first_ms, run.first):
-            rise = Rise(Reading(run.last_ms, run.last), run.inner, partial(self._reread, run))
-            self._counter.add(rise, _Arrival(self._totals))
-        if is_polled:
-            self._expires_ms = -NEVER_MS
-        if self._next_ms is None and run.first_ms >= self._grid.end_ms:
-            self._next_ms = run.first_ms
+    def _note_skipped(self, run: Run) -> None:
+        """The coverage shows it."""
 
-    def finish(self) -> None:
-        """In the period in progress, a reading that is not due yet is not missing."""
-        self._counter.finish()
-        grid = self._grid
-        is_current = grid.end_ms == grid.now_ms and grid.now_ms - self._good_ms <= self._hold_ms
-        if is_current and not self._measure.holds_forever and self._totals is not None:
-            self._advance(grid.period_at(grid.now_ms - 1)[0])
-            for slot, length_ms in grid.parts(self._booked_ms, grid.now_ms):
-                self._cover(self._totals, slot, length_ms)
-        else:
-            super().finish()
-
-    def needs(self, start_ms: int) -> bool:
-        """The step across the end of the range needs the next reading, which may turn out to be a glitch."""
-        if self._next_ms is None:
-            return start_ms - self._good_ms <= MEMORY_MS
-        return start_ms - self._next_ms <= EXCURSION_MS_MAX
-
-    def _book_step(self, step: Step[_Arrival]) -> None:
-        start_ms, end_ms, increase, guess, (totals, follows_outage) = step
-        grid = self._grid
-        if totals is None or end_ms < grid.start_ms or start_ms >= grid.end_ms:
-            return
-        measure, key = self._measure, self._membership.key
-        parts = grid.parts(start_ms, end_ms)
-        booked_ms = end_ms if measure.holds_forever else max(start_ms, end_ms - 1)
-        if measure.holds_forever or measure.resets or not parts:
-            slot = grid.slot_at(booked_ms)
-            cells = {grid.cell_of[slot]: increase} if slot is not None else {}
-        else:
-            cells = self._shares(step, parts)
-        is_estimate = follows_outage and increase > 0 and self._spans_cells(start_ms, booked_ms)
-        for cell, share in cells.items():
-            totals.add(cell, share)
-            if is_estimate:
-                totals.note(cell, "estimated", key, end_ms)
-        if guess:  # it also concerns the cells to which it has left no increase
-            for cell in {*cells, *(grid.cell_of[slot] for slot, _ in parts)}:
-                totals.note(cell, guess, key, end_ms)
-
-    def _shares(self, step: Step[_Arrival], parts: Sequence[tuple[int, int]]) -> dict[int, float]:
-        """Divide an increase by time. A whole number stays whole, and the shares add up to it exactly."""
-        start_ms, end_ms, increase, _, _ = step
-        length_ms = end_ms - start_ms
-        if parts[0][1] == length_ms:
-            return {self._grid.cell_of[parts[0][0]]: increase}
-        shares: dict[int, float] = {}
-        elapsed_ms = max(0, self._grid.start_ms - start_ms)
-        for slot, part_ms in parts:
-            if increase.is_integer():
-                before, after = (int(increase) * ms // length_ms for ms in (elapsed_ms, elapsed_ms + part_ms))
-                share = float(after - before)
-            else:
-                share = increase * part_ms / length_ms
-            cell = self._grid.cell_of[slot]
-            shares[cell] = shares.get(cell, 0.0) + share
-            elapsed_ms += part_ms
-        return shares
-
-    def _spans_cells(self, first_ms: int, last_ms: int) -> bool:
-        grid = self._grid
-        if first_ms < grid.start_ms or last_ms >= grid.end_ms:
-            return True
-        return len({grid.cell_of[slot] for slot, _ in grid.parts(first_ms, last_ms + 1)}) > 1
+    def _valid_parts(self, following: Run | None) -> list[tuple[int, int]]:
+        interval_ms, good_ms = round(self._measure.interval_s * 1000), self._good_ms
+        next_ms = following.first_ms if following and is_good(following) else NEVER_MS
+        if self._is_latest and next_ms - good_ms <= SKIPPED_INTERVALS * interval_ms:
+            return [(good_ms, next_ms)]
+        return [(good_ms, good_ms + interval_ms - interval_ms // 2), (next_ms - interval_ms // 2, next_ms)]

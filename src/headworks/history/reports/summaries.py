@@ -1,7 +1,7 @@
 """Reduces the readings of a day to runs, and caches them.
 
-Within a run, nothing happens that needs a decision: its readings have one key, lie in one slot, and are all good or
-all bad. They are at most `hold` apart, and a counter rises plausibly. `series.py` handles the steps between runs.
+Within a run, nothing happens that needs a decision: its readings have one key, lie in one slot, and are equally valid.
+Each is valid until the next, and a counter rises plausibly. `series.py` handles the steps between runs.
 
 A cache key covers the day's files and everything else that determines the runs, so nothing is ever invalidated.
 """
@@ -10,25 +10,37 @@ from __future__ import annotations
 
 import hashlib
 import math
-from bisect import bisect_right
-from collections.abc import Iterator, Sequence
-from functools import lru_cache, reduce
-from typing import NamedTuple, Protocol
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache, lru_cache, partial, reduce
+from itertools import pairwise
+from typing import Literal, NamedTuple, Protocol, get_args
 
 import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from headworks.history.files.file_names import DAY_MS
+from headworks.history.files.series_keys import origin_of, record_key
 from headworks.history.reports.counters import ELAPSED_MS_MIN, Reading
+from headworks.history.reports.lifetimes import centre_offset_ms, run_gap_ms_max
 from headworks.history.reports.periods import MINUTE_MS
-from headworks.history.reports.readings import LABELS, KeyFilter, Readings, StoredDays, day_span
-from headworks.history.reports.series_keys import record_key
+from headworks.history.reports.readings import (
+    LABELS,
+    UNCERTAIN,
+    KeyFilter,
+    Readings,
+    StoredDays,
+    day_span,
+    table_source,
+)
 from headworks.model.history.reports import MeasureKind, MeasureSpec
+from headworks.signals.timelines import MEMORY_MS, Timeline, Timelines
 
 CACHED_RUNS_MAX = 250_000  # of one day
 REREAD_DAYS_MAX = 4
 _AGGREGATES: dict[MeasureKind, str] = {"min": "min", "max": "max", "increase": "max"}  # the others are sums
+Doubt = Literal["", "uncertain", "repeated"]
 
 
 class Run(NamedTuple):
@@ -44,6 +56,7 @@ class Run(NamedTuple):
     last_ms: int
     last: float | None
     inner: float | None
+    doubt: Doubt = ""
 
 
 Summary = list[list[Run]]  # by measure; the runs of a key are in order
@@ -70,22 +83,39 @@ class Summaries:
         readings: Readings,
         keys: KeyFilter,
         *,
+        timelines: Timelines,
         cache: Cache | None,
         identity: object,
     ) -> None:
         self._measures, self._days, self._readings, self._keys = measures, days, readings, keys
         self._cache, self._identity = cache, hashlib.sha256(msgspec.msgpack.encode(identity)).digest()
+        self._timelines = timelines
         self._values_of = lru_cache(REREAD_DAYS_MAX)(self._read_key)
+
+    def timeline(self, series_key: str) -> Timeline:
+        """The outages and timings of a series."""
+        return self._timelines.of(record_key(series_key), origin_of(series_key) if self._readings.per_node else None)
+
+    def of_states(self, tables: Iterable[pa.Table]) -> Iterator[Summary]:
+        """A run for each of the last readings that have expired."""
+        for rows in self._readings.of(map(table_source, tables), self._keys):
+            yield _summarize(rows, self._measures, rows["time"].combine_chunks(), lambda *_: _Dividers(MEMORY_MS, ()))
 
     def of(self, day: int, edges: Sequence[int] = (), *, is_final: bool = True) -> Iterator[Summary]:
         """The runs of a day in parts. No run crosses one of the `edges`. Only final edges are worth caching."""
-        key = self._cache_key(day, self._identity, edges) if is_final else None
+        span = day_span(day)
+        key = self._cache_key(day, self._identity, edges, self._timelines.fingerprint(span)) if is_final else None
         if cached := self._cached(key):
             yield from _decode_summary(cached)
             return
         parts, count = list[Summary](), 0
+        of_timeline = cache(partial(_dividers, span, edges))
+
+        def dividers(measure: MeasureSpec, series_key: str) -> _Dividers:
+            return of_timeline(measure, self.timeline(series_key))
+
         for rows in self._readings.of(self._days.sources(day), self._keys):
-            summary = _summarize(rows, self._measures, day_span(day), edges)
+            summary = _summarize(rows, self._measures, _slots(rows["time"].combine_chunks(), span, edges), dividers)
             count += sum(map(len, summary))
             if count <= CACHED_RUNS_MAX:
                 parts.append(summary)
@@ -129,9 +159,27 @@ class Summaries:
         return hashlib.sha256(msgspec.msgpack.encode(("report", day, fingerprint, inputs))).hexdigest()
 
 
-def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], day: range, edges: Sequence[int]) -> Summary:
+class _Dividers(NamedTuple):
+    """A run ends before a longer gap, and before each of the `times_ms`."""
+
+    gap_ms_max: int
+    times_ms: Sequence[int]
+
+
+_DividersOf = Callable[[MeasureSpec, str], _Dividers]
+
+
+def _dividers(day: range, edges: Sequence[int], measure: MeasureSpec, timeline: Timeline) -> _Dividers:
+    gap_ms_max = min(run_gap_ms_max(measure, timing) for timing in timeline.timings_within(day))
+    if measure.interval_s:  # a total belongs to the slot of its interval's centre
+        return _Dividers(gap_ms_max, [edge - centre_offset_ms(measure) for edge in edges])
+    return _Dividers(gap_ms_max, timeline.cuts_within(day))
+
+
+def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], slots: pa.Array, dividers: _DividersOf) -> Summary:
     keys, times = rows["key"].combine_chunks(), rows["time"].combine_chunks()
-    common = {"key": keys, "time": times, "key_number": _numbered(_changes(keys)), "slot": _slots(times, day, edges)}
+    common = {"key": keys, "time": times, "key_number": _numbered(_changes(keys)), "slot": slots}
+    common[UNCERTAIN] = rows[UNCERTAIN].combine_chunks()
     if LABELS in rows.column_names:
         common[LABELS] = rows[LABELS].combine_chunks()
     instants = pc.or_(_changes(common["key_number"]), _changes(times))
@@ -139,9 +187,10 @@ def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], day: range, edge
     for number, measure in enumerate(measures):
         readings = pa.table(common | {"value": rows[str(number)].combine_chunks()})
         if instants.false_count:  # the order of arrival must not matter
-            order = [(name, "ascending") for name in ("instant", "value", LABELS) if name != LABELS or name in common]
+            order = [(name, "ascending") for name in ("instant", "value", UNCERTAIN)]
+            order += [(LABELS, "ascending")] if LABELS in common else []
             readings = readings.append_column("instant", _numbered(instants)).sort_by(order)
-        summary.append(_runs(_informative(readings), measure))
+        summary.append(_runs(_informative(readings), measure, dividers))
     return summary
 
 
@@ -156,7 +205,7 @@ def _informative(readings: pa.Table) -> dict[str, pa.Array]:
     return {name: readings[name].combine_chunks() for name in readings.column_names}
 
 
-def _runs(columns: dict[str, pa.Array], measure: MeasureSpec) -> list[Run]:
+def _runs(columns: dict[str, pa.Array], measure: MeasureSpec, dividers: _DividersOf) -> list[Run]:
     times, values = columns["time"], columns["value"]
     if not len(times):
         return []
@@ -164,7 +213,9 @@ def _runs(columns: dict[str, pa.Array], measure: MeasureSpec) -> list[Run]:
     elapsed_ms = pc.subtract(times, _shifted(times))
     states = pc.is_nan(values).cast(pa.int8()).fill_null(2)
     constants = [columns[name] for name in ("key_number", "slot", LABELS) if name in columns]
-    breaks = reduce(pc.or_, map(_changes, [*constants, states]), pc.greater(elapsed_ms, measure.hold_ms))
+    doubts = _doubts(columns, before, elapsed_ms, measure)
+    breaks = _is_divided(columns, elapsed_ms, partial(dividers, measure))
+    breaks = reduce(pc.or_, map(_changes, [*constants, states, doubts]), breaks)
     if measure.kind == "increase":
         breaks = pc.or_(breaks, _is_irregular(before, values, elapsed_ms, measure).fill_null(False))
     match measure.kind:
@@ -183,7 +234,37 @@ def _runs(columns: dict[str, pa.Array], measure: MeasureSpec) -> list[Run]:
     lasts = pc.subtract(pa.concat_arrays([firsts[1:], pa.array([len(times)])]), 1)
     labels = columns[LABELS].take(firsts) if LABELS in columns else pa.nulls(len(firsts))
     ends = [column.take(indices) for indices in (firsts, lasts) for column in (times, values)]
-    return list(map(Run, *(column.to_pylist() for column in (columns["key"].take(firsts), labels, *ends, totals))))
+    named = pa.array(get_args(Doubt)).take(doubts.take(firsts))
+    return list(map(Run, *(item.to_pylist() for item in (columns["key"].take(firsts), labels, *ends, totals, named))))
+
+
+def _doubts(columns: dict[str, pa.Array], before: pa.Array, elapsed_ms: pa.Array, measure: MeasureSpec) -> pa.Array:
+    """The position of each reading's `Doubt`. An event is repeated if its time and value are."""
+    doubts, values = columns[UNCERTAIN].cast(pa.int8()), columns["value"]
+    if not measure.counts_events:
+        return doubts
+    is_repeated = pc.and_not(pc.equal(elapsed_ms, 0), _changes(columns["key_number"]))
+    if not measure.interval_s:
+        is_repeated = pc.and_(is_repeated, pc.and_(pc.equal(values, before), pc.not_equal(values, 0.0)))
+    return pc.if_else(is_repeated.fill_null(False), pa.scalar(2, pa.int8()), doubts)
+
+
+def _is_divided(columns: dict[str, pa.Array], elapsed_ms: pa.Array, dividers: Callable[[str], _Dividers]) -> pa.Array:
+    """Whether the `_Dividers` of its key separate each reading from the previous one."""
+    is_first, times = _changes(columns["key_number"]), columns["time"]
+    firsts = pc.indices_nonzero(is_first)
+    by_key = list(map(dividers, columns["key"].take(firsts).to_pylist()))
+    gaps_ms_max = pa.array([0, *(item.gap_ms_max for item in by_key)], pa.int64()).take(_numbered(is_first))
+    is_divided = pc.greater(elapsed_ms, gaps_ms_max)
+    if not any(item.times_ms for item in by_key):
+        return is_divided
+    times_ms, marks = memoryview(times.buffers()[1]).cast("B").cast("q")[times.offset :], bytearray(len(times) + 1)
+    for (start, end), item in zip(pairwise([*firsts.to_pylist(), len(times)]), by_key, strict=True):
+        for time_ms in item.times_ms:
+            marks[bisect_left(times_ms, time_ms, start, end)] = 1
+    return pc.or_(
+        is_divided, pa.Array.from_buffers(pa.int8(), len(times), [None, pa.py_buffer(marks)]).cast(pa.bool_())
+    )
 
 
 def _is_irregular(before: pa.Array, values: pa.Array, elapsed_ms: pa.Array, measure: MeasureSpec) -> pa.Array:

@@ -15,7 +15,7 @@ from headworks.foundation.durations import span
 from headworks.foundation.sizes import pluralize
 from headworks.history.database import RowDatabase
 from headworks.history.files.parquet_columns import TIME
-from headworks.history.reports.cells import Totals
+from headworks.history.reports.cells import COUNTER_GUESSES, NoteKind, Totals
 from headworks.history.reports.grouping import Group
 from headworks.history.reports.periods import Cell, Grid
 from headworks.model.history.reports import KEY, SHIFT, ReportSpec
@@ -26,6 +26,14 @@ IN_PROGRESS, GAP = "in progress", "gap in the history"
 ColumnType = Literal["time", "text", "number", "coverage"]
 Row = tuple[Any, ...]  # times are in milliseconds
 _ARROW: dict[ColumnType, pa.DataType] = {"time": TIME, "text": pa.string()}
+_NOTE_WARNINGS: dict[tuple[NoteKind, ...], str] = {
+    COUNTER_GUESSES: "a counter needed a guess in {}",
+    ("uncertain",): "uncertain readings count in {}",
+    ("unknown",): "the interval of a signal is unknown in {}, so an outage may be overlooked; set `hold` in the report",
+    ("repeated",): "a repeated reading counts twice in {}; `hw topic correct --deduplicate` removes copies",
+    ("skipped",): "the total of an interval is missing from {}",
+    ("straddling",): "the interval of a total spans several periods in {}; choose longer periods",
+}
 
 
 class Column(NamedTuple):
@@ -104,10 +112,10 @@ class Tabulation:
             yield f"{self._report.topic} has no matching readings"
         if incomplete := sum(row[coverage] < 1 for row in cells.rows):
             yield f"data is missing from {incomplete:,} of {rows}"
-        if guessed := sum(
-            len(set[int]().union(*(item.guessed for item in totals))) for totals in self._groups.values()
-        ):
-            yield f"a counter needed a guess in {guessed:,} of {rows}"
+        for kinds, text in _NOTE_WARNINGS.items():
+            noted = (set[int]().union(*(item.noted(kinds) for item in totals)) for totals in self._groups.values())
+            if count := sum(map(len, noted)):
+                yield text.format(f"{count:,} of {rows}")
         sparse = (item.sparse for totals in self._groups.values() for item in totals if item.sparse)
         for key, interval_ms in islice(sparse, 1):
             interval = span(round(interval_ms / 1000))

@@ -31,6 +31,7 @@ class CheckIn(Struct, frozen=True, omit_defaults=True):
     late_alarms: Annotated[tuple[Condition, ...], Meta(max_length=LATE_ALARMS_MAX)] = ()  # they replace `conditions`
     devices_digest: Annotated[str, Meta(max_length=100)] = ""  # of the keys of an edge node's devices
     sealing_key: Annotated[str, Meta(max_length=100)] = ""  # of an edge node; see `nodes/sealing.py`
+    spans_revision: Annotated[int, Meta(ge=0, le=1 << 53)] = 0  # of its `signals/collection_log.py`
 
     def all_conditions(self) -> list[Condition]:
         """The current conditions, and the alarms that are reported late."""

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Literal, get_args
+from typing import Annotated, Literal, get_args
 
 import msgspec
 
 from headworks.foundation.durations import duration
+from headworks.model.compatibility import Since
 
 REPORTS_MAX, MEASURES_MAX, GROUPING_MAX, SHIFTS_MAX = 100, 20, 5, 12
 LISTED_KEYS_MAX, EXPRESSION_CHARS_MAX, SQL_CHARS_MAX = 20_000, 1000, 20_000
@@ -26,7 +27,7 @@ class MeasureSpec(msgspec.Struct, frozen=True):
     name: str
     kind: MeasureKind
     expression: str
-    hold_s: float  # 0 stands for `forever`
+    hold_s: float  # 0 stands for `forever`, unless it `follows_signal`
     key: str = ""
     unit: str = ""
     decimals: int | None = None
@@ -34,10 +35,18 @@ class MeasureSpec(msgspec.Struct, frozen=True):
     resets: bool = False
     rollover: float | None = None
     max_rate: float | None = None  # per second
+    follows_signal: Annotated[bool, Since("0.6.0", restarts=False, ignorable=False)] = False  # it has no `hold`
+    interval_s: Annotated[float, Since("0.6.0", restarts=False, ignorable=False)] = 0.0  # of which a reading is a total
+    stamped: Annotated[Literal["start", "end"], Since("0.6.0", restarts=False, ignorable=False)] = "start"
+
+    @property
+    def counts_events(self) -> bool:
+        """Whether only the readings count, and not the time between them."""
+        return self.kind in ("sum", "count")
 
     @property
     def holds_forever(self) -> bool:
-        """Whether the source reports only changes or events."""
+        """Whether it sets no limit for a value."""
         return not self.hold_s
 
     @property

@@ -6,13 +6,16 @@ Arrow, so that rows and columns are judged alike.
 
 from __future__ import annotations
 
+import json
 import re
+from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any, Literal, NamedTuple
 
 from headworks.model.signals.device_values import PLACEHOLDERS
 
 QUALITY = "quality"  # the field that rates the other fields of its record
+INVALID_HEADER = "hw-invalid"  # lists the fields that are null because their value was invalid, as a JSON array
 Quality = Literal["good", "uncertain", "bad"]
 SignalKind = Literal["sampled", "on_change", "unknown"]
 # What a source has received, after an outage, of the messages that it missed: none, all of them with their time of
@@ -55,3 +58,17 @@ def _quality_of_text(text: str) -> Quality:
 def is_outage_marker(value: Any) -> bool:
     """Whether a value stands for "no valid reading", such as Home Assistant's `unavailable`."""
     return type(value) is str and value.strip().lower() in OUTAGE_MARKERS
+
+
+def invalid_header(fields: Iterable[str]) -> str:
+    """The value of `INVALID_HEADER`."""
+    return json.dumps(sorted({*fields}), separators=(",", ":"))
+
+
+def invalid_fields(header: str | bytes) -> list[str]:
+    """The inverse of `invalid_header`; empty if it is malformed."""
+    try:
+        names = json.loads(header)
+    except (ValueError, TypeError, RecursionError):
+        return []
+    return [name for name in names if isinstance(name, str)] if isinstance(names, list) else []

@@ -25,6 +25,7 @@ from headworks.errors import Refused
 from headworks.model.records.field_types import FLOAT64, FieldType
 from headworks.model.records.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.model.signals.device_readings import KEY_BYTES_MAX
+from headworks.model.signals.validity import INVALID_HEADER, invalid_header
 from headworks.model.stage.specs import FORMAT_FIELD
 from headworks.records.typed_records import (
     CACHED_HEADERS_MAX,
@@ -111,6 +112,9 @@ class Interpreter:
         else:
             new_values, new_headers = zip(*map(self._with_rest, rows, payloads, headers), strict=True)
         results = list(map(_new_record, zip(keys, new_values, new_headers, times_ms, offsets, strict=False)))
+        for index, names in self._invalid_fields(raw, columns).items():
+            header = INVALID_HEADER, invalid_header(names).encode()
+            results[index] = results[index]._replace(headers=(*results[index].headers, header))
         if payloads and None in values:  # tombstones
             results = [old if old.value is None else new for old, new in zip(inputs, results, strict=True)]
         if empty:
@@ -145,6 +149,16 @@ class Interpreter:
             origins += [index] * len(parsed)
             payloads += parsed
         return origins, payloads
+
+    def _invalid_fields(self, raw: Mapping[str, list[Any]], columns: Mapping[str, list[Any]]) -> dict[int, list[str]]:
+        """The readings of each record that have become null. Unlike a missing one, they end the previous value."""
+        invalid = dict[int, list[str]]()
+        for name in self._readings:
+            if name in columns and (column := columns[name]) is not raw[name] and None in column:
+                for index, (given, value) in enumerate(zip(raw[name], column, strict=True)):
+                    if value is None and given is not None and given is not UNSET:
+                        invalid.setdefault(index, []).append(name)
+        return invalid
 
     def _without_readings(self, raw: Mapping[str, list[Any]], values: Sequence[bytes | None]) -> set[int]:
         """Messages of another kind become dead letters, since a row of nulls would lose their content."""

@@ -19,6 +19,7 @@ from headworks.system.processes.reader_watch import ReaderWatch
 from headworks.system.proxy.renewal import CertificateRenewal
 from headworks.system.replicas.catalog import ReplicaCatalog
 from headworks.system.secrets.distribution import SecretDistribution
+from headworks.system.unit_data.collection_spans import CollectionSpans
 from headworks.system.unit_data.station_devices import StationDevices
 from headworks.system.views.snapshot import Snapshot
 
@@ -40,6 +41,7 @@ class ApiContext(SystemContext, frozen=True):
     renewal: CertificateRenewal
     changes: ChangeRecorder
     station_devices: StationDevices
+    spans: CollectionSpans
 
     async def snapshot(self, *, usage: bool = False, of: Sequence[str] = ()) -> Snapshot:
         """Return the last committed state with the data that responses need. `of` limits `usage` to those units."""

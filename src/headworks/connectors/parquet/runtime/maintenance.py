@@ -7,13 +7,14 @@ Files are never deleted during a backup, which would miss both the old and the n
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 
 import msgspec
@@ -23,14 +24,16 @@ from headworks.foundation.durations import backoff_s, duration
 from headworks.history.files.due_files import expired_files, next_merge
 from headworks.history.files.expiry_mark import mark_expired
 from headworks.history.files.file_index import TIME_MIN, FileIndex, Summary
-from headworks.history.files.journal import expired_undo_files
+from headworks.history.files.journal import expired_undo_files, read_journal
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
 from headworks.history.files.writers import same_writers, writer_of
+from headworks.model.signals.spans import KEEPS_STATES_PATH, SignalTopic
 from headworks.native.inherited_files import number_of, popen_options
 from headworks.native.programs import popen
 from headworks.stage.route import Route
 from headworks.stage.trusted_time import trusted_now
+from headworks.unit.calls import Endpoint, call_once
 
 INTERVAL_S_MIN, INTERVAL_S_MAX, FILES_PER_INTERVAL = 5.0, 600.0, 10
 RETRY_INTERVALS_MAX = 6
@@ -130,12 +133,30 @@ class Maintenance:
         """The mark is written first, unless the storage is too full. Rows of a wrong clock cannot move it far."""
         before_ms = max((summary.newest_ms + 1 for summary in expired.values() if summary.rows), default=TIME_MIN)
         before_ms = min(before_ms, round((time.time() - self._keep_s) * 1000))
+        self._keep_last_states(expired, before_ms)
         with suppress(OSError, Unavailable):
             mark_expired(self._storage, before_ms)
         for file in expired:
             self._pause(0)
             self._storage.delete(file)
         mark_expired(self._storage, before_ms)
+
+    def _keep_last_states(self, expired: Iterable[StoredFile], before_ms: int) -> None:
+        """If the disk is full, the files must go anyway. Reports then find that the states are outdated."""
+        from headworks.history.files.last_states import update_last_states  # Arrow's functions take much memory
+
+        storage = self._storage
+        try:
+            if _has_signals() or read_journal(storage).corrections:
+                update_last_states(storage, expired, before_ms, lambda: self._pause(0))
+            elif storage.read_states():
+                storage.write_states(b"")
+        except Corrupt as error:
+            log.warning("cannot keep the last states of %s: %s", self._route.target.shown, error)
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise
+            log.warning("cannot keep the last states of %s: %s", self._route.target.shown, error.strerror)
 
     def _prepare(self, storage: DirectoryStorage, originals: Sequence[StoredFile], lock: int) -> list[str]:
         """The process inherits the lock where it can, and exits when its stdin closes."""
@@ -166,6 +187,16 @@ class Maintenance:
             raise Unavailable("the stage is stopping")
         if self._blocked_s > BLOCKED_S:
             raise Unavailable("a query, backup or recompute has been using them for hours")
+
+
+def _has_signals() -> bool:
+    """Whether the keys of the topic are devices. Other archives must not keep any row beyond their retention."""
+    endpoint = Endpoint()
+    if not (endpoint.path and endpoint.token):
+        return True
+    with suppress(Error, OSError):  # in doubt, keep them until the next expiry
+        return msgspec.json.decode(call_once(endpoint, "GET", KEEPS_STATES_PATH), type=SignalTopic).has_signals
+    return True
 
 
 def _without_newest(own: Sequence[StoredFile], route: Route) -> Iterator[StoredFile]:

@@ -25,6 +25,7 @@ class BucketStorage:
         self.bucket, self.prefix = bucket, prefix
         self._index = f"{STATE}/{prefix}/index"
         self._expiry = f"{STATE}/{prefix}/expired"
+        self._states = f"{STATE}/{prefix}/states"
 
     def reading(self) -> AbstractContextManager[object]:
         return nullcontext()
@@ -65,6 +66,12 @@ class BucketStorage:
 
     def write_expiry(self, data: bytes) -> None:
         self.bucket.upload(self._expiry, data)
+
+    def read_states(self) -> bytes:
+        return self.bucket.read(self._states)[0]
+
+    def write_states(self, data: bytes) -> None:
+        self.bucket.upload(self._states, data)
 
     def delete(self, file: StoredFile) -> None:
         self.bucket.delete(file.location)

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
+from operator import attrgetter
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
@@ -144,6 +145,7 @@ class CheckIns:
             own.late_alarms.conditions(conditions, zone, wall=now, steady=time.monotonic(), connected_s=connected_s),
             own.devices_digest() if node.edge else "",
             self._sealing_key,
+            own.spans_revision(),
         )
 
     def _is_awaited(self) -> bool:
@@ -167,7 +169,8 @@ def _interval_s(sent: CheckIn | None, current: CheckIn) -> float:
         return 0.0
     if _summary(current) != _summary(sent):
         return CONDITIONS_S
-    return IDLE_S if (current.backlog, current.devices_digest) == (sent.backlog, sent.devices_digest) else CHANGED_S
+    progress = attrgetter("backlog", "devices_digest", "spans_revision")
+    return IDLE_S if progress(current) == progress(sent) else CHANGED_S
 
 
 def _summary(check_in: CheckIn) -> object:

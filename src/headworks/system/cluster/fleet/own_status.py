@@ -19,4 +19,5 @@ class OwnStatus:
 
     stage_targets: Callable[[], StageTargets] = dict
     devices_digest: Callable[[], str] = str
+    spans_revision: Callable[[], int] = int
     late_alarms: LateAlarms = field(default_factory=lambda: LateAlarms(EpisodeRecording(EpisodeLog()), lambda: None))

@@ -1,4 +1,4 @@
-"""The keys of a report's series. In a `per_node` topic, each also has the node that its readings came from."""
+"""The keys of the series in archived rows. In a `per_node` topic, each also has the node that sent its readings."""
 
 from __future__ import annotations
 
@@ -14,6 +14,11 @@ _ORIGIN = f'[{{,]"{NODE_HEADER}":"(?P<node>[^"]*)"'  # in the JSON of the header
 def record_key(series_key: str) -> str:
     """The key that the readings of a series have in their topic."""
     return series_key.partition(_SEPARATOR)[0]
+
+
+def origin_of(series_key: str) -> str:
+    """The node of a series, if it has one."""
+    return series_key.partition(_SEPARATOR)[2]
 
 
 def origins(rows: pa.Table) -> pa.ChunkedArray | pa.Array:

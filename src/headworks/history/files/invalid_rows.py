@@ -1,0 +1,69 @@
+"""Finds the invalid and the uncertain readings among archived rows. Pure. Read first: `model/signals/validity.py`.
+
+A column cannot tell a null from a missing field, so an invalid value leaves another trace: the record's quality, the
+header that lists invalid fields, or the column of odd values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from functools import reduce
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from headworks.history.files.parquet_columns import odd_columns
+from headworks.model.signals.validity import INVALID_HEADER, QUALITY, Quality, invalid_fields, quality_named
+
+
+def trace_columns(schema: pa.Schema, fields: Collection[str]) -> set[str]:
+    """The columns that show whether these fields, in lower case, are valid."""
+    odd = {name for name, owner in odd_columns(schema).items() if owner.lower() in fields}
+    return odd | {name for name in schema.names if name.lower() == QUALITY or name == "headers"}
+
+
+def has_quality(rows: pa.Table, quality: Quality) -> pa.Array:
+    """Whether each row has this quality, in any spelling."""
+    if (column := _quality_column(rows)) is None:
+        return pa.repeat(False, len(rows))
+    return _is_one_of(column, [text for text in column.unique().to_pylist() if quality_named(text) == quality])
+
+
+def is_void(rows: pa.Table, null_marking_keys: pa.Array) -> pa.Array:
+    """Whether bad quality invalidates even the values that a row has. See `CollectingSource.marks_nulls`."""
+    is_bad = has_quality(rows, "bad")
+    if not (len(null_marking_keys) and pc.any(is_bad).as_py()):
+        return is_bad
+    is_partial = pc.and_(pc.is_in(rows["key"], null_marking_keys), _is_one_of(_quality_column(rows), ["bad"]))
+    return pc.and_not(is_bad, is_partial)
+
+
+def has_invalid(rows: pa.Table, fields: Collection[str]) -> pa.Array:
+    """Whether one of these fields, in lower case, is null in place of a text or an outage marker."""
+    masks = [
+        pc.and_(rows[name].is_valid(), rows[owner].is_null())
+        for name, owner in odd_columns(rows.schema).items()
+        if owner.lower() in fields and owner in rows.column_names
+    ]
+    if "headers" in rows.column_names and rows["headers"].type == pa.string():
+        headers = rows["headers"]
+        marked = headers.filter(pc.match_substring(headers, INVALID_HEADER)).unique().to_pylist()
+        masks.append(_is_one_of(headers, [text for text in marked if not _invalid_in(text).isdisjoint(fields)]))
+    return reduce(pc.or_, masks, pa.repeat(False, len(rows)))
+
+
+def _quality_column(rows: pa.Table) -> pa.ChunkedArray | None:
+    fields = (field for field in rows.schema if field.name.lower() == QUALITY and field.type == pa.string())
+    return next((rows[field.name] for field in fields), None)
+
+
+def _is_one_of(column: pa.ChunkedArray, texts: list[str]) -> pa.Array:
+    return pc.is_in(column, pa.array(texts, pa.string())) if texts else pa.repeat(False, len(column))
+
+
+def _invalid_in(headers: str) -> set[str]:
+    with suppress(ValueError, KeyError, TypeError):
+        return {name.lower() for name in invalid_fields(msgspec.json.decode(headers)[INVALID_HEADER])}
+    return set()

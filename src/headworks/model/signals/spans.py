@@ -1,0 +1,72 @@
+"""When a source collected which devices. Pure.
+
+Read next: `signals/collection_log.py`, which records this, and `signals/timelines.py`, which derives validity from it.
+Times are Unix milliseconds on the clock of the source's node, like those of its records.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from headworks.model.signals.validity import Recovery, Timing
+
+PATH, NODES_PATH, KEEPS_STATES_PATH = "/v1/signals/spans", "/v1/nodes/spans", "/v1/self/stage/signals"
+# How a source's records reach a topic: unchanged; each as one record, possibly with another key; or in any other way.
+Derivation = Literal["copied", "mapped", "reduced"]
+DERIVATIONS: tuple[Derivation, ...] = ("copied", "mapped", "reduced")
+
+
+class Span(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A period of uninterrupted collection. `recovery` concerns the outage before it."""
+
+    start_ms: int
+    end_ms: int
+    recovery: Recovery = "none"
+    revision: int = 0
+
+
+class Enrolment(msgspec.Struct, frozen=True, array_like=True):
+    """From this time on, the source collects these keys with this timing. Without a timing, it has dropped them.
+
+    Of two enrolments of a key at the same time, the higher `revision` applies.
+    """
+
+    from_ms: int
+    timing: Timing | None
+    keys: list[str]
+    revision: int = 0
+
+
+class CollectingSource(msgspec.Struct, omit_defaults=True):
+    """The history of one stage and target topic on one node, or of one load.
+
+    `topics` has those that its records reach. If it `is_open`, the last span ends at the latest evidence, and belongs
+    to `connection`. A source that `marks_nulls` gives a partly failed reading bad quality, but only its nulls are bad.
+    """
+
+    name: str
+    topics: dict[str, Derivation] = {}
+    spans: list[Span] = []
+    enrolments: list[Enrolment] = []
+    is_open: bool = False
+    connection: str = ""
+    marks_nulls: bool = False
+    origin: str = ""  # the edge node that runs it
+    is_load: bool = False
+
+
+class CollectingSources(msgspec.Struct):
+    """Response of GET /v1/signals/spans and /v1/nodes/spans. `revision` is that of the responding node."""
+
+    sources: list[CollectingSource]
+    revision: int = 0
+    schema: str = "hw.signals.spans/1"
+
+
+class SignalTopic(msgspec.Struct):
+    """Response of GET /v1/self/stage/signals. The archive of such a topic keeps the last state of each device."""
+
+    has_signals: bool
+    schema: str = "hw.signals.topic/1"

@@ -1,0 +1,62 @@
+"""Follows the records of a source through stages, because its outages affect every topic that they reach. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+
+from headworks.model.signals.spans import DERIVATIONS, Derivation
+from headworks.model.specs import UnitSpec
+from headworks.model.stage.specs import SHARED, StageSpec, is_topic, without_topic_options
+
+_SHARED = f"{SHARED}:"
+_REDUCING = re.compile(r"\b(where|join|group|distinct|limit|union|json_each)\b", re.IGNORECASE)
+
+
+class TopicGraph:
+    """The stages between topics. Names of the cluster's topics begin with `shared:`.
+
+    A node that `shares_topics` has no others. Otherwise only its own stages write its own topics.
+    """
+
+    def __init__(self, units: Iterable[UnitSpec], *, shares_topics: bool) -> None:
+        self._shares_topics = shares_topics
+        self._targets = dict[str, list[tuple[str, Derivation]]]()
+        for unit in units:
+            if (stage := unit.stage) is not None and not stage.rule and (shares_topics or unit.here != ()):
+                targets = [(name, _derivation(stage)) for name in map(self.name_of, stage.targets) if name]
+                self._targets.setdefault(self.name_of(stage.source), []).extend(targets)
+
+    def name_of(self, address: str) -> str:
+        """Empty if the address is not that of a topic."""
+        name = without_topic_options(address)
+        if not is_topic(topic := name.removeprefix(_SHARED)):
+            return ""
+        return _SHARED + topic if self._shares_topics else name
+
+    def reached_from(self, topics: Mapping[str, Derivation]) -> dict[str, Derivation]:
+        """These topics and those derived from them, each with the greatest change on any path."""
+        reached = dict[str, Derivation]()
+        pending = [(self.name_of(name), derivation) for name, derivation in topics.items()]
+        while pending:
+            name, derivation = pending.pop()
+            if name and (name not in reached or _greater(derivation, reached[name]) != reached[name]):
+                reached[name] = derivation
+                targets = self._targets.get(name, ())
+                pending += [(target, _greater(derivation, step)) for target, step in targets if target != name]
+        return reached
+
+
+def is_shared(name: str) -> bool:
+    """Whether a topic of a `TopicGraph` belongs to the cluster."""
+    return name.startswith(_SHARED)
+
+
+def _derivation(stage: StageSpec) -> Derivation:
+    if stage.program or stage.plugin or stage.window_s or _REDUCING.search(stage.sql):
+        return "reduced"
+    return "mapped" if stage.changes_records else "copied"
+
+
+def _greater(first: Derivation, second: Derivation) -> Derivation:
+    return max(first, second, key=DERIVATIONS.index)

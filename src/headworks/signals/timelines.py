@@ -1,0 +1,263 @@
+"""For how long each stored reading was valid. Every reader of the history asks here. Pure.
+
+A reading is valid until the first of: the next reading, the end of its collection, its `Lifetime`, and a gap in the
+history. A device without recorded spans has no outages, so history from before them keeps its results.
+
+Spans are exact to about a minute, and a device's clock may be off, but a reading proves that its source was running.
+So each outage has a *cut*, and affects only the value that crosses it. For example, a source crashes at 10:00:50, with
+its last evidence from 10:00:00, and returns at 11:00. The cut is at 10:05. The readings up to 10:00:50 are valid
+until their successors, the last of them is not valid at all, and one from 10:30 has come in some other way.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
+from itertools import islice, pairwise
+from operator import attrgetter
+from typing import NamedTuple
+
+from headworks.model.history.reports import MEMORY_S
+from headworks.model.signals.spans import CollectingSource, Derivation, Enrolment, Span
+from headworks.model.signals.validity import UNKNOWN, Timing
+
+NEVER_MS = 2**62
+MEMORY_MS = MEMORY_S * 1000  # for which a value that is reported on change lasts
+EVIDENCE_MS = 300_000  # after the recorded end of a span, in which its readings may lie
+EARLY_MS = 10_000  # by which the first readings of a span may precede it
+
+
+class Lifetime(NamedTuple):
+    """A reading lasts for `hold_ms`, or until the next one if that follows within `bridged_ms`, despite any outage.
+
+    If it `survives` outages, it counts again after them. One that `is_inferred` also ends with its loads.
+    """
+
+    hold_ms: int = MEMORY_MS
+    bridged_ms: int = 0
+    survives: bool = False
+    is_inferred: bool = False
+
+    @classmethod
+    def of(cls, timing: Timing) -> Lifetime:
+        """The lifetime that follows from a signal's kind."""
+        if timing.kind != "sampled":
+            return cls(is_inferred=True)
+        hold_ms = round(timing.hold_s * 1000)
+        return cls(hold_ms, hold_ms, survives=True, is_inferred=True)
+
+
+class Outage(NamedTuple):
+    """Time without collection. If values `resume`, the source has received all changes afterwards.
+
+    One that `is_presumed` is merely the time after the latest news of a source, or after the end of the loads.
+    """
+
+    start_ms: int
+    end_ms: int
+    resumes: bool = False
+    is_presumed: bool = False
+    follows_load: bool = False
+
+    @property
+    def cut_ms(self) -> int:
+        """See the module's docstring."""
+        return min(self.start_ms + EVIDENCE_MS, max(self.start_ms, self.end_ms - EARLY_MS))
+
+    def affects(self, lifetime: Lifetime) -> bool:
+        """A limited lifetime ends soon enough without a presumption."""
+        if self.follows_load and not lifetime.is_inferred:
+            return False
+        return not self.is_presumed or lifetime.hold_ms >= MEMORY_MS
+
+
+class Timeline:
+    """The outages and timings of one device. `timings` has the time from which each applies, in order."""
+
+    def __init__(
+        self, outages: Sequence[Outage], timings: Sequence[tuple[int, Timing]], gap_edges: Sequence[int]
+    ) -> None:
+        self.outages, self._timings, self._gap_edges = outages, timings, gap_edges
+        self._cuts_ms = [outage.cut_ms for outage in outages]
+        self._timing_starts_ms = [start_ms for start_ms, _ in timings]
+
+    def timing_at(self, time_ms: int) -> Timing:
+        """The kind of a reading from this time."""
+        index = bisect_right(self._timing_starts_ms, time_ms)
+        return self._timings[index - 1][1] if index else UNKNOWN
+
+    def is_steady_at(self, time_ms: int) -> bool:
+        """Whether a source was collecting the device, and a value of any age may have been valid."""
+        is_enrolled = bool(self._timings) and self._timing_starts_ms[0] < time_ms
+        has_ended = any(outage.end_ms == NEVER_MS and outage.start_ms < time_ms for outage in self.outages[-1:])
+        return is_enrolled and not has_ended and self.timing_at(time_ms).kind != "sampled"
+
+    def timings_within(self, period: range) -> set[Timing]:
+        """The kinds of the readings of a period."""
+        return set(map(self.timing_at, [period.start, *_within(self._timing_starts_ms, period)]))
+
+    def cuts_within(self, period: range) -> list[int]:
+        """Between two readings that none of these times separates, only the `Lifetime` limits the validity."""
+        return sorted([*_within(self._cuts_ms, period), *_within(self._timing_starts_ms, period)])
+
+    def valid_parts(self, reading_ms: int, next_ms: int, lifetime: Lifetime) -> list[tuple[int, int]]:
+        """The periods in which a good reading is valid, given the time of the next reading or `NEVER_MS`."""
+        is_bridged = next_ms - reading_ms <= lifetime.bridged_ms
+        index = bisect_right(self._gap_edges, reading_ms)  # a lost record may have superseded the value
+        end_ms = min([next_ms, *self._gap_edges[index : index + 1]])
+        if is_bridged:
+            return [(reading_ms, end_ms)]
+        start_ms, end_ms = reading_ms, min(end_ms, reading_ms + lifetime.hold_ms)
+        parts = list[tuple[int, int]]()
+        for number in range(bisect_right(self._cuts_ms, reading_ms), len(self.outages)):
+            outage = self.outages[number]
+            if outage.start_ms >= end_ms or next_ms < outage.cut_ms:
+                break
+            if outage.affects(lifetime):
+                parts.append((start_ms, outage.start_ms))
+                start_ms = outage.end_ms if outage.resumes or lifetime.survives else NEVER_MS
+            if start_ms >= end_ms:
+                break
+        return [part for part in (*parts, (start_ms, end_ms)) if part[0] < part[1]]
+
+
+class _Source:
+    """A source as it affects one topic. `spans` are sorted, and have absorbed the outages that were filled."""
+
+    def __init__(self, recorded: CollectingSource, derivation: Derivation) -> None:
+        self.recorded, self.derivation = recorded, derivation
+        self.spans = list[Span]()
+        for span in sorted(recorded.spans, key=attrgetter("start_ms")):
+            if self.spans and (span.recovery == "history" or span.start_ms <= self.spans[-1].end_ms):
+                last = self.spans.pop()
+                self.spans.append(Span(last.start_ms, max(last.end_ms, span.end_ms), last.recovery))
+            else:
+                self.spans.append(span)
+        self.enrolments = sorted(recorded.enrolments, key=attrgetter("from_ms", "revision"))
+
+
+_Membership = tuple[tuple[int, int], ...]  # the numbers of a key's sources and enrolments
+
+
+class Timelines:
+    """The timelines of a topic's devices. Each source has the topic's `Derivation` under the name `topic`."""
+
+    def __init__(
+        self,
+        sources: Iterable[CollectingSource] = (),
+        topic: str = "",
+        gap_edges: Iterable[int] = (),
+        selects: Callable[[str], bool] = lambda _: True,
+    ) -> None:
+        self._sources = [_Source(source, source.topics[topic]) for source in sources if source.spans]
+        self._gap_edges = sorted(set(gap_edges))
+        self._memberships = defaultdict[str, list[tuple[int, int]]](list)
+        for number, source in enumerate(self._sources):
+            for index, entry in enumerate(source.enrolments):
+                for key in filter(selects, entry.keys):
+                    self._memberships[key].append((number, index))
+        self._timelines = dict[tuple[_Membership, str | None], Timeline]()
+
+    @property
+    def keys(self) -> Iterable[str]:
+        """The devices that a source has enrolled."""
+        return self._memberships.keys()
+
+    @cached_property
+    def null_marking_keys(self) -> list[str]:
+        """The devices in whose bad records only the nulls are invalid. See `CollectingSource.marks_nulls`."""
+        marking = {number for number, source in enumerate(self._sources) if source.recorded.marks_nulls}
+        return sorted(key for key, entries in self._memberships.items() if any(at in marking for at, _ in entries))
+
+    def of(self, key: str, origin: str | None = None) -> Timeline:
+        """`origin` is the edge node of a device in a `per_node` topic, or empty if it has none."""
+        entries = self._memberships.get(key, ())
+        membership = tuple(entry for entry in entries if self._has_origin(self._sources[entry[0]], origin))
+        if (membership, origin) not in self._timelines:
+            self._timelines[membership, origin] = self._build(membership, origin)
+        return self._timelines[membership, origin]
+
+    def fingerprint(self, period: range) -> list[object]:
+        """Equal fingerprints mean equal cuts and timings within the period."""
+        start_ms, end_ms = period.start - 2 * EVIDENCE_MS, period.stop + 2 * EVIDENCE_MS
+        parts = list[object]()
+        for source in self._sources:
+            first = bisect_left(source.spans, start_ms, key=attrgetter("end_ms"))
+            near = islice(source.spans, first, bisect_left(source.spans, end_ms, key=attrgetter("start_ms")))
+            spans = [(max(span.start_ms, start_ms), min(span.end_ms, end_ms)) for span in near]
+            count = bisect_left(source.enrolments, end_ms, key=attrgetter("from_ms"))
+            if spans or count:
+                revisions = sum(entry.revision for entry in islice(source.enrolments, count)) % NEVER_MS
+                parts.append((source.recorded.name, source.recorded.origin, source.derivation, spans, count, revisions))
+        return parts
+
+    @staticmethod
+    def _has_origin(source: _Source, origin: str | None) -> bool:
+        return origin is None or source.recorded.origin == origin
+
+    def _build(self, membership: _Membership, origin: str | None) -> Timeline:
+        enrolled = defaultdict[_Source, list[Enrolment]](list)
+        for number, index in membership:
+            enrolled[self._sources[number]].append(self._sources[number].enrolments[index])
+        loads = {source: entries for source, entries in enrolled.items() if source.recorded.is_load}
+        live = {source: entries for source, entries in enrolled.items() if source not in loads}
+        timings = _timings(live, loads)
+        if not live:  # a stage may have derived this key from those of its sources
+            deriving = (source for source in self._sources if source.derivation != "copied")
+            live = {source: [Enrolment(0, UNKNOWN, [])] for source in deriving if self._has_origin(source, origin)}
+        return Timeline(_outages(live, [span for source in loads for span in source.spans]), timings, self._gap_edges)
+
+
+def _within(times_ms: Sequence[int], period: range) -> Sequence[int]:
+    return times_ms[bisect_right(times_ms, period.start) : bisect_left(times_ms, period.stop)]
+
+
+def _timings(live: dict[_Source, list[Enrolment]], loads: dict[_Source, list[Enrolment]]) -> list[tuple[int, Timing]]:
+    """The latest enrolment applies, and a load overrides it for its own period."""
+    changes = [
+        (entry.from_ms, UNKNOWN if source.derivation == "reduced" else entry.timing)
+        for source, entries in live.items()
+        for entry in entries
+        if entry.timing is not None
+    ]
+    changes.sort(key=lambda change: change[0])
+    timings = dict(changes)
+    if timings:  # the device's clock may be slow
+        timings[changes[0][0] - EVIDENCE_MS] = timings[changes[0][0]]
+    for source, entries in loads.items():
+        for start_ms, end_ms in ((span.start_ms, span.end_ms) for span in source.spans):
+            following = timings.get(max(filter(end_ms.__ge__, timings), default=NEVER_MS), UNKNOWN)
+            timings = {time_ms: timing for time_ms, timing in timings.items() if not start_ms <= time_ms < end_ms}
+            timings |= {start_ms: entries[-1].timing or UNKNOWN, end_ms: following}
+    return sorted(timings.items())
+
+
+def _outages(live: dict[_Source, list[Enrolment]], loaded: Sequence[Span]) -> list[Outage]:
+    """The time between two loads is no outage, because the end of an export is not marked."""
+    spans = sorted((span for item in live.items() for span in _enrolled_spans(*item)), key=attrgetter("start_ms"))
+    outages, until_ms = list[Outage](), spans[0].start_ms if spans else NEVER_MS
+    if loaded and (loaded_ms := max(span.end_ms for span in loaded)) < until_ms:
+        outages.append(Outage(loaded_ms, until_ms, is_presumed=True, follows_load=True))
+    for span in spans:
+        if span.start_ms > until_ms:
+            outages.append(Outage(until_ms, span.start_ms, resumes=span.recovery != "none"))
+        until_ms = max(until_ms, span.end_ms)
+    if spans:
+        is_open = any(source.recorded.is_open and source.spans[-1].end_ms == until_ms for source in live)
+        outages.append(Outage(until_ms, NEVER_MS, is_presumed=is_open))
+    return outages
+
+
+def _enrolled_spans(source: _Source, entries: Sequence[Enrolment]) -> Iterator[Span]:
+    """The parts of a source's spans in which it had a key."""
+    for entry, following in pairwise([*entries, Enrolment(NEVER_MS, None, [])]):
+        if entry.timing is None:
+            continue
+        first = bisect_left(source.spans, entry.from_ms, key=attrgetter("end_ms"))
+        for span in islice(source.spans, first, None):
+            if span.start_ms >= following.from_ms:
+                break
+            recovery = span.recovery if span.start_ms >= entry.from_ms else "none"
+            yield Span(max(span.start_ms, entry.from_ms), min(span.end_ms, following.from_ms), recovery)
