@@ -55,6 +55,18 @@ def test_the_example_uses_the_provisioned_server():
 
 
 @pytest.mark.slow
+def test_a_window_over_a_stream_survives_a_restart_and_a_flush():
+    with redis_server() as redis, site() as here:
+        query = "select count(*) as entries from records"
+        here.up(f'stages:\n  count: {{from: "{redis.url}?stream=a:b", window: 1s, late: 2s, sql: "{query}", to: sums}}')
+        for total in (50, 100):
+            redis.run_all(["flushall", *["xadd a:b * n 1"] * 50])
+            here.hw("restart", "count").good()
+            wait_for(lambda total=total: sum(value["entries"] for value in values_in(here, "sums")) == total)
+        assert "entries" in here.hw("stage", "try", "count").good().out
+
+
+@pytest.mark.slow
 def test_a_chain_through_redis_is_exact_under_kills_and_reports_a_flush():
     with (
         modbus_server(port := free_port()),

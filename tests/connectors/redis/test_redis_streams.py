@@ -50,6 +50,8 @@ class Stream:
         self.positions, records = source.resume(self.positions), []
         while batches := source.read(self.positions, 0.0):
             assert batches[0].following.offset >= self.positions[0].offset
+            assert batches[0].partition == 0
+            assert [at.offset for at in batches[0].positions] == [record.offset + 1 for record in batches[0].records]
             records += batches[0].records
             self.positions = {0: batches[0].following}
         self.lost = source.lost
@@ -137,6 +139,15 @@ def test_trimmed_entries_are_counted_once(stream, kept):
     assert "trimmed or deleted" in stream.incidents[0]
     assert stream.read(source) == list(range(51 - kept, 51)) and stream.lost == 50 - kept
     assert stream.read() == [] and len(stream.incidents) == 1
+
+
+def test_losses_of_single_entries_add_up(stream):
+    source = stream.source()
+    stream.read(source)
+    for lost in (1, 2):
+        stream.add([0, 1])
+        stream.server.run("xtrim", stream.name, "maxlen", "1")
+        assert stream.read(source) == [1] and stream.lost == lost
 
 
 def test_deleted_entries_are_counted(stream):
