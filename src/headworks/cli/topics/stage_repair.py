@@ -50,6 +50,10 @@ def _view(response: Answer, display: Display, zone: tzinfo | None) -> Sequence[s
         lines.append(line + (f", which already has the other {item['present']:,}" if item["present"] else ""))
         if item["rejected"]:
             lines.append(f"warning: {pluralize(item['rejected'], 'record')} failed for {target}")
-        if item["has_output"]:
+        if item["replaced"] is not None:
+            lines.append(
+                f"they {'replaced' if response['done'] else 'would replace'} {pluralize(item['replaced'], 'row')}"
+            )
+        elif item["has_output"]:
             lines.append(f"not corrected: {target} and its readers keep the results of release {response['release']}")
     return [*lines, *(f"{target} was already repaired" for target in response["already_repaired"])]

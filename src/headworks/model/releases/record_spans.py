@@ -87,15 +87,19 @@ def parse_journal(text: str) -> ReleaseJournal:
 
 
 def describe_positions(spans: Iterable[Span], shown_max: int = 3) -> str:
-    """Such as `readings 0@480..540, 1@77..`. The end is exclusive, and missing while the span is open."""
-    by_source = dict[str, list[str]]()
+    """The range that covers the spans of each partition, such as `readings 0@480..540`. Ends are exclusive."""
+    by_source = dict[str, dict[int, list[Span]]]()
     for span in spans:
-        end = "" if span.end is None else span.end.offset
-        by_source.setdefault(span.source, []).append(f"{span.partition}@{span.start.offset}..{end}")
-    return "; ".join(
-        f"{source} {', '.join(ranges[:shown_max])}{', …' if ranges[shown_max:] else ''}"
-        for source, ranges in by_source.items()
-    )
+        by_source.setdefault(span.source, {}).setdefault(span.partition, []).append(span)
+    texts = []
+    for source, partitions in by_source.items():
+        ranges = [
+            f"{number}@{first.start.offset}..{last.end.offset if last.end else ''}"
+            for number, own in sorted(partitions.items())
+            for first, last in [(own[0], own[-1])]
+        ]
+        texts.append(f"{source} {', '.join(ranges[:shown_max])}{', …' if ranges[shown_max:] else ''}")
+    return "; ".join(texts)
 
 
 def period_of(spans: Iterable[Span]) -> tuple[int, int]:

@@ -44,5 +44,5 @@ def _remedy(route: Route, stage: str, release: int, *, has_output: bool, is_redo
     if route.target.kind in ARCHIVE_KINDS and not can_recompute:
         return "this archive cannot be recomputed"
     if has_output and not (can_recompute or route.target.in_kafka):
-        return f"to add the correct results to those, run {command}"
+        return f"to deliver the correct ones, run {command}"
     return f"to repair them, run {command}"

@@ -12,7 +12,7 @@ import sys
 import tempfile
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from typing import Any
 
@@ -29,10 +29,12 @@ from headworks.model.stage.specs import STAGE_VARIABLE, StageSpec
 from headworks.native.clocks import reload_time_zone
 from headworks.records.sql.statements import state_references
 from headworks.stage.assemble import client_of, routes_of, source_of, target_of
-from headworks.stage.interface import RolledBack
+from headworks.stage.interface import Expiring, RolledBack
 from headworks.stage.offline.runner import OfflineStage, Output, Runner
 from headworks.stage.positions.claimed_target import ClaimedTarget
-from headworks.stage.recompute.ranges import NEVER_MS, TimeRange
+from headworks.stage.recompute.messages import StepRequest
+from headworks.stage.recompute.range_target import range_target_of
+from headworks.stage.recompute.ranges import NEVER_MS, TimeRange, keeps_time
 from headworks.stage.recompute.spool import Spool
 from headworks.stage.recompute.topic_snapshot import TopicSnapshot
 from headworks.stage.releases.journal_store import JournalStore
@@ -67,6 +69,7 @@ class Finding(msgspec.Struct, frozen=True):
     sent: int = 0
     present: int = 0
     rejected: int = 0
+    replaced: int | None = None  # the old rows, if the results take their place
 
 
 class Findings(msgspec.Struct, frozen=True):
@@ -80,7 +83,7 @@ def repair(request: Repair) -> Findings:
     """Examine each target, and resend to the chosen ones."""
     findings = list[Finding]()
     try:
-        for route in routes_of(replace(request.spec, instances=1), 1, threading.Event()):
+        for route in routes_of(replace(request.spec, instances=1, start="oldest"), 1, threading.Event()):
             if finding := _repair_target(route, request):
                 findings.append(finding)
     except Error as error:
@@ -125,12 +128,15 @@ class _Resend:
         self._partition, self._offset = 0, -1  # of the input that is being processed
         self._is_warming = False
         self._rejected = 0
+        self._period = _replaceable_period(route, self._spans)
 
     def run(self, finding: Finding) -> Finding:
         """Returns the finding with its counts."""
         with tempfile.TemporaryFile() as file:
             spool = Spool(file.fileno())
             self._compute(spool)
+            if self._period is not None:
+                return self._replace(finding, spool, self._period)
             present = self._present()
             finding = replace(finding, sent=self._results.total() - present.total(), present=present.total())
             if self._request.is_dry_run:
@@ -164,7 +170,7 @@ class _Resend:
                     self._offset = chunk[0].offset
                     runner.feed(stage.name, chunk, self._partition)
 
-            for span in self._spans:
+            for span in self._spans[:1] if self._period else self._spans:
                 self._partition = span.partition
                 self._read(span, feed)
             runner.finish()
@@ -173,8 +179,12 @@ class _Resend:
     def _read(self, span: Span, feed: Callable[[list[Record]], None]) -> None:
         route = self._route
         end = (self._held.get(span.partition) if self._overwrites else None) or span.end or span.start
+        if self._period is not None:  # records outside the span may have timestamps within it
+            for records in _rows(route, None, self._held[span.partition]):
+                feed(self._period.select(records))
+            return
         if not (route.source.in_kafka or route.spec.raw):
-            for records in _rows(route, span, end):
+            for records in _rows(route, span.start, end):
                 feed(records)
             return
         address = parse_address(route.spec.raw) if route.spec.raw else route.source
@@ -189,6 +199,17 @@ class _Resend:
                 feed(records)
 
     # --- output
+
+    def _replace(self, finding: Finding, spool: Spool, period: TimeRange) -> Finding:
+        table = range_target_of(self._route)
+        if self._request.is_dry_run:
+            return replace(
+                finding, sent=self._results.total(), rejected=self._rejected, replaced=table.count(period).total
+            )
+        done = table.replace(StepRequest("replace", period, force=True), spool.read("0"), lambda: None)
+        return replace(
+            finding, sent=done.rows_after, rejected=self._rejected + done.rejected, replaced=done.rows_before
+        )
 
     def _fingerprint(self, record: Record) -> bytes:
         """A row of a table may get another timestamp each time that it is read."""
@@ -251,16 +272,43 @@ def _records(route: Route, topic: TopicSnapshot, span: Span, end: Position) -> I
     yield from map(closed.select, topic.between(span.partition, span.start.offset, last, route.source_group))
 
 
-def _rows(route: Route, span: Span, end: Position) -> Iterator[list[Record]]:
-    """The input of a span in a source that is not a topic."""
+def _rows(route: Route, start: Position | None, end: Position) -> Iterator[list[Record]]:
+    """The records of a source that is not a topic, and so has one partition. Without `start`, from the oldest on."""
     with closing(source_of(route)) as source:
         source.open()
-        places: Mapping[int, Position] = {span.partition: source.resume({span.partition: span.start})[span.partition]}
-        while places[span.partition].offset < end.offset and any(source.behind(places).values()):
+        places = source.resume({0: start} if start else {})
+        while places[0].offset < end.offset and any(source.behind(places).values()):
             for batch in source.read(places, READ_S):
                 pairs = zip(batch.records, batch.positions, strict=True)
                 yield [record for record, following in pairs if following.offset <= end.offset]
-                places = {span.partition: batch.following}
+                places = {0: batch.following}
+        if source.lost and start:
+            raise Refused(f"cannot repair: {source.name} no longer has all records from position {start.offset}")
+
+
+def _replaceable_period(route: Route, spans: Sequence[Span]) -> TimeRange | None:
+    """The times of the spans' records, if a table can get them replaced from a log that is not a topic.
+
+    The log must still have an older record, or its very first: rows of the same time may precede the spans.
+    """
+    spec = route.spec
+    if route.source.in_kafka or spec.window_s or not (keeps_time(spec) and TARGETS[route.target.kind].recompute):
+        return None
+    if not SOURCES[route.source.kind].replayable:
+        return None
+    with closing(source_of(route)) as source:
+        if not isinstance(source, Expiring):  # the rows of a table can change
+            return None
+        oldest = source.resume({})[0]
+    chunks = (records for span in spans for records in _rows(route, span.start, span.end or span.start) if records)
+    bounds = [edge(record.timestamp_ms for record in records) for records in chunks for edge in (min, max)]
+    first = next(filter(None, _rows(route, None, Position(oldest.offset + 1))), [])
+    if not (bounds and first) or (oldest.offset and first[0].timestamp_ms >= min(bounds)):
+        return None
+    with suppress(Refused):  # the table has other writers
+        if not range_target_of(route).open():
+            return TimeRange(min(bounds), max(bounds) + 1)
+    return None
 
 
 def main() -> None:
