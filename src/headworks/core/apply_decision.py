@@ -31,7 +31,7 @@ from headworks.core.draft import (
     without,
 )
 from headworks.core.fold import ready
-from headworks.core.releases import apply_upgrade
+from headworks.core.releases import apply_upgrade, trials
 from headworks.core.scheduling import clock_steps, finish_by
 from headworks.core.scheduling.fire_times import Repeating
 from headworks.core.scheduling.overlap import queued
@@ -440,5 +440,6 @@ _HANDLERS: dict[type, Callable[[Draft, Any, Now], None]] = {
     a.PauseUpgrade: apply_upgrade.pause_upgrade,
     a.NoteProgress: apply_upgrade.record_progress,
     a.EndUpgrade: apply_upgrade.end_upgrade,
+    a.UpdateTrial: trials.update,
     a.CloseRequest: _close_request,
 }

@@ -10,10 +10,11 @@ Decisions are level-triggered: a check is correct without an event; events only 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from itertools import chain
 
 from headworks.core.apply_decision import apply
 from headworks.core.draft import Draft
-from headworks.core.releases import upgrades
+from headworks.core.releases import trials, upgrades
 from headworks.core.scheduling import finish_by, fire_triggers
 from headworks.core.supervision import dependencies, operator_requests
 from headworks.core.supervision.supervise import CheckAgain, supervise
@@ -42,7 +43,7 @@ def decide(draft: Draft, now: Now) -> list[a.Decision]:
         for settled in list(operator_requests.close_completed(draft, names, now)):
             apply(draft, settled, now)
             decided.append(settled)
-        for step in upgrades.next_steps(draft, names, now):
+        for step in chain(upgrades.next_steps(draft, names, now), trials.next_steps(draft, names, now)):
             apply(draft, step, now)
             decided.append(step)
         assert len(decided) < DECISIONS_MAX + 100 * len(draft.instances), f"decisions do not converge: {decided[-4:]}"

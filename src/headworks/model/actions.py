@@ -11,6 +11,7 @@ from typing import Literal
 
 import msgspec
 
+from headworks.model.releases.releases import Trial
 from headworks.model.scheduling.trigger_input import TriggerInput
 from headworks.model.state import Start, Status
 
@@ -196,6 +197,13 @@ class EndUpgrade(msgspec.Struct, frozen=True):
     app: str
 
 
+class UpdateTrial(msgspec.Struct, frozen=True):
+    """Store the progress of a service's first run after its deployment. None: it has passed."""
+
+    unit: str
+    trial: Trial | None
+
+
 class CloseRequest(msgspec.Struct, frozen=True):
     """Complete a request with its result."""
 
@@ -228,6 +236,7 @@ Decision = (
     | PauseUpgrade
     | NoteProgress
     | EndUpgrade
+    | UpdateTrial
     | CloseRequest
 )
 

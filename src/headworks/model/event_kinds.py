@@ -104,6 +104,10 @@ DEPLOYMENT_EVENTS = {
         "The new release failed and is being rolled back. `reason` in `data` is the failed check's message. Fix the "
         "app and deploy again."
     ),
+    "FirstRunPassed": "A service that did not run during its deployment has passed its smoke tests.",
+    "FirstRunFailed": (
+        "A service that did not run during its deployment has failed its checks. `reason` in `data` is the message."
+    ),
     "RolledBack": "All units run the previous release again.",
     "ReleasesPruned": "Releases beyond `keep:` were deleted. `removed` in `data` lists them.",
     "UpgradePaused": "The update is paused. Run `hw upgrade APP --resume` or `--cancel`.",

@@ -200,7 +200,8 @@ class FilesChanged(msgspec.Struct, frozen=True):
 class UpgradeRequested(msgspec.Struct, frozen=True):
     """A deployment or rollback (`is_back`) to release `number` was requested.
 
-    `release` is set if the release is new. A rollback to 0 leaves the app without a release.
+    `release` is set if the release is new. A rollback to 0 leaves the app without a release. `rejects_current`: the
+    release that this node runs has failed on another node.
     """
 
     app: str
@@ -208,6 +209,7 @@ class UpgradeRequested(msgspec.Struct, frozen=True):
     request: Request
     release: Release | None = None
     is_back: bool = False
+    rejects_current: bool = False
 
 
 class ReleasePrepared(msgspec.Struct, frozen=True):
@@ -221,7 +223,8 @@ class AssignmentApplied(msgspec.Struct, frozen=True):
 
     A node that does not have the app activates the release at once, without waves or smoke tests, because other nodes
     already run it. Instances that are new here do not start if the app is `held`, or if they are in `came_held` or
-    `came_stopped`. Those in `came_started` start without a trigger.
+    `came_stopped`. Those in `came_started` start without a trigger. The units in `came_untested` have yet to pass
+    their smoke tests.
     """
 
     app: str
@@ -231,6 +234,7 @@ class AssignmentApplied(msgspec.Struct, frozen=True):
     came_held: tuple[str, ...] = ()
     came_stopped: tuple[str, ...] = ()
     came_started: tuple[str, ...] = ()
+    came_untested: tuple[str, ...] = ()
 
 
 class UnitLeased(msgspec.Struct, frozen=True):

@@ -135,6 +135,7 @@ class Run(msgspec.Struct, frozen=True):
     after: tuple[str, ...] = ()  # as in its `Start`
     pool: str = ""  # in which it holds a slot
     route: RunRoute | None = None  # for a service with `proxy:`
+    retest: Literal["", "due", "failed"] = ""  # behind the proxy: smoke tests that have changed since it passed them
 
     @property
     def is_draining(self) -> bool:

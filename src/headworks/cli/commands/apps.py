@@ -172,7 +172,9 @@ def _candidate(candidate: CandidateShape, known: Collection[str]) -> list[str]:
 def _state(app: AppShape) -> str:
     upgrade = app["upgrade"]
     if upgrade is None:
-        return f"rolled back {short_names(app['rolled_back'])}" if app["rolled_back"] else ""
+        rolled_back = f"rolled back {short_names(app['rolled_back'])}" if app["rolled_back"] else ""
+        untested = f"not tested yet: {', '.join(app['untested'])}" if app.get("untested") else ""
+        return "; ".join(filter(None, (rolled_back, untested)))
     if upgrade["paused"]:
         return f"deployment of {upgrade['to']} paused: {short_names(upgrade['paused'])}"
     activity = (

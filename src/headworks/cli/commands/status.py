@@ -209,6 +209,9 @@ def _verdict(response: Platform) -> tuple[str, str]:
         )
     elif problems := response.get("conditions") or response.get("machine") or response.get("damages"):
         headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(problems), 'warning')}", "yellow"
+    elif untested := {name.partition("@")[0] for name in response.get("untested") or ()}:
+        services = pluralize(len(untested), "service")
+        headline, colour = f"{pluralize(count, 'instance')}; {services} not tested yet", "yellow"
     else:
         headline, colour = f"{pluralize(count, 'instance')}, all healthy", "green"
     return headline, colour
@@ -340,10 +343,18 @@ def _unmet(response: Platform, display: Display) -> list[str]:
 
 
 def _upgrade_notes(response: Platform) -> list[str]:
-    """The notes on deployments, without the placement failures that a listed fault repeats."""
+    """The notes on deployments, without the placement failures and rollbacks that a listed condition repeats."""
+    conditions = _other_conditions(response)
+    rolled_back = tuple(
+        f"rolled back {condition['id'].split(':')[2]} to "
+        for condition in (conditions if len(conditions) <= UNMET_MAX else ())
+        if condition["id"].startswith("faults:rollback:") and condition["id"].count(":") > 2
+    )
     listed = " ".join(fault["text"] for fault in (response.get("faults") or [])[:UNMET_MAX])
     notes = []
     for note in response.get("upgrades") or ():
+        if note.startswith(rolled_back):
+            continue
         instance, _, reason = note.partition(": ")
         if instance not in response.get("without_node", ()) or reason not in listed:
             notes.append(short_names(strip_controls(note)))

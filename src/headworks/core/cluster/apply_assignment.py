@@ -1,8 +1,8 @@
 """Applies an assignment, which changes the instances of a cluster app that this node runs.
 
-An assignment does not change the release, so it needs no waves or tests: added instances start, removed ones stop, and
-the rest keep running. The whole release is stored: `Release.spec` has the units as this node runs them, and
-`Release.elsewhere` has the others.
+An assignment does not change the release, so it needs no waves: added instances start, removed ones stop, and the rest
+keep running. Only a service that arrives untested is tested. The whole release is stored: `Release.spec` has the units
+as this node runs them, and `Release.elsewhere` has the others.
 
 Called by `fold.py`; `system/cluster/apps/assignment.py` reports the events.
 """
@@ -16,17 +16,19 @@ from msgspec.structs import replace
 from headworks.core.cluster.moved_stops import ARRIVED_STOPPED
 from headworks.core.cluster.placement import assignment_of
 from headworks.core.draft import Draft, put_deployment, put_instance, put_release, put_trigger_state, record_event
+from headworks.core.releases import trials
 from headworks.core.releases.apply_upgrade import use_release
 from headworks.core.releases.deployed_apps import release_of, units_of
+from headworks.core.releases.release_history import fallbacks
 from headworks.core.releases.upgrade_waves import sequences, waves
-from headworks.core.releases.upgrades import rollout_name
 from headworks.core.supervision.service_hours import hours_of
 from headworks.model.cluster.placement import Assignments, Here, may_move
 from headworks.model.events import AssignmentApplied, ReleasePrepared
-from headworks.model.releases.releases import Deployment, Release, Rollout
+from headworks.model.releases.releases import Deployment, Release, Rollout, rollout_name
 from headworks.model.scheduling.triggers import After, OnStart
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now, State, TriggerState
+from headworks.names import unit_of
 from headworks.schedules.windows import is_open
 
 NAMED_MAX = 10  # instances listed in a message
@@ -34,19 +36,24 @@ NAMED_MAX = 10  # instances listed in a message
 
 def full_release(release: Release) -> dict[str, UnitSpec]:
     """All units of a release, regardless of placement."""
-    local_units = {name: replace(unit, here=None) for name, unit in release.spec.units.items()}
-    return dict(sorted({**local_units, **release.elsewhere}.items()))
+    local = {name: replace(unit, here=None) for name, unit in release.spec.units.items()}
+    return dict(sorted({**local, **release.elsewhere}.items()))
 
 
 def restricted(release: Release, units: Mapping[str, Here]) -> Release:
     """The release restricted to the given instances. `units` is keyed by the names within the app."""
     all_units = full_release(release)
     named = {f"{release.app}/{name}": numbers for name, numbers in units.items()}
-    local_units = assignment_of(
+    local = assignment_of(
         Assignments({"": {name: numbers for name, numbers in named.items() if name in all_units}}), "", all_units
     )
     elsewhere = {name: unit for name, unit in all_units.items() if name not in named}
-    return replace(release, spec=replace(release.spec, units=local_units), elsewhere=elsewhere)
+    return replace(release, spec=replace(release.spec, units=local), elsewhere=elsewhere)
+
+
+def local_units(release: Release) -> dict[str, Here]:
+    """The instances to which a release is restricted: the inverse of `restricted`."""
+    return {unit.name: unit.here for name, unit in release.spec.units.items() if name not in release.elsewhere}
 
 
 def reassigned(state: State, release: Release, number: int, units: Mapping[str, Here]) -> Release:
@@ -54,9 +61,9 @@ def reassigned(state: State, release: Release, number: int, units: Mapping[str, 
     assignment; they stay until their wave removes them.
     """
     assigned = release_of(state, release.app, number) or release
-    local = (unit for name, unit in release.spec.units.items() if name not in release.elsewhere)
     known = assigned.spec.units.keys() | assigned.elsewhere.keys()
-    return restricted(release, {**{unit.name: unit.here for unit in local if unit.full_name not in known}, **units})
+    unknown = {name: here for name, here in local_units(release).items() if f"{release.app}/{name}" not in known}
+    return restricted(release, {**unknown, **units})
 
 
 def _awaiting_rollback(state: State, app: str, rollout: Rollout) -> set[str]:
@@ -97,6 +104,7 @@ def assignment_applied(draft: Draft, event: AssignmentApplied, now: Now) -> None
     rollout = deployment.rollout
     numbers = {deployment.current, *((rollout.old, rollout.new) if rollout is not None else ())}
     numbers |= {deployment.queued[0]} if deployment.queued is not None else set()
+    numbers |= fallbacks(draft, app)
     awaiting = _awaiting_rollback(draft, app, rollout) if rollout is not None else set()
     for number in numbers:
         if (release := release_of(draft, app, number)) is not None:
@@ -105,6 +113,9 @@ def assignment_applied(draft: Draft, event: AssignmentApplied, now: Now) -> None
         _keep_rolled_back(draft, deployment, rollout, awaiting)
     existing = set(draft.instances)
     use_release(draft, app, now)
+    if (assigned := release_of(draft, app, event.number)) is not None:
+        arrived = {f"{app}/{name}" for name in event.came_untested} - {unit_of(name) for name in existing}
+        trials.follow_assignment(draft, assigned, arrived)
     held = {f"{app}/{name}" for name in event.came_held}
     for name in sorted(draft.instances.keys() - existing):  # holds on other local instances are not inherited
         put_instance(draft, draft.instances[name], held=event.held or name in held)

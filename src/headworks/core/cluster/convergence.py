@@ -4,6 +4,8 @@ An assignment proves nothing: an instance counts only if a live node reports it.
 part of that node's own status. The differences become faults (`model/health/conditions.py`):
 
     missing:APP[:NODE]    no live node has an instance; NODE is the node that it is assigned to
+    doubled:APP:NODE      a node still runs a service instance that has moved to another
+    prepare:APP:NODE      a node keeps failing to prepare the release of a rollout
     outdated:APP:NODE     a node runs a release other than the intended one
     standby:APP:NODE      a node could not prepare the current release, so it could not take over
     detached:NODE         a node refuses its assignments
@@ -22,10 +24,10 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from headworks.core.cluster.handover import all_numbers
-from headworks.core.cluster.own_assignment import to_prepare
+from headworks.core.cluster.own_assignment import common_instances, to_prepare
 from headworks.core.cluster.placement import matches
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster
-from headworks.model.cluster.assignments import PlacedUnit, Units, instance_names
+from headworks.model.cluster.assignments import LATER, PlacedUnit, Units, instance_names
 from headworks.model.cluster.placement import Here
 from headworks.model.health.conditions import Condition
 from headworks.names import unit_of
@@ -101,6 +103,7 @@ def faults(cluster: Cluster) -> Iterator[Condition]:
         for node, instances in by_node.items():
             yield _missing_fault(cluster, app, node, instances)
         for node in filter(cluster.lives, sorted(cluster.nodes)):
+            yield from filter(None, [_doubled_fault(cluster, app, node), _preparation_fault(cluster, app, node)])
             fault = _outdated_fault(cluster, app, node)
             if fault is None and node not in by_node:
                 fault = _standby_fault(cluster, app, node)
@@ -114,13 +117,60 @@ def faults(cluster: Cluster) -> Iterator[Condition]:
 
 def _missing_fault(cluster: Cluster, app: str, node: str, instances: list[MissingInstance]) -> Condition:
     names = [missing.instance for missing in instances]
-    listed = ", ".join(names[:NAMED_MAX]) + (f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else "")
-    subject = f"instances {listed} of {app} are" if len(names) > 1 else f"instance {listed} of {app} is"
+    subject = _subject(app, names)
     units = tuple(sorted({f"{app}/{unit_of(name)}" for name in names}))
     if not node:
         return _fault(f"missing:{app}", f"{subject} not running on any node: {instances[0].reason}", affects=units)
     text = f"{subject} missing on {node}: {instances[0].reason}"
     return _fault(f"missing:{app}:{node}", text, _fix_hint(cluster, app, node), affects=units)
+
+
+def _subject(app: str, names: list[str]) -> str:
+    listed = ", ".join(names[:NAMED_MAX]) + (f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else "")
+    return f"instances {listed} of {app} are" if len(names) > 1 else f"instance {listed} of {app} is"
+
+
+def _doubled_fault(cluster: Cluster, app: str, node: str) -> Condition | None:
+    """During a handover, both nodes are assigned the instance. A task stays until it has been handed over."""
+    state, assignment = cluster.apps[app], cluster.share(node, app)
+    current, goal = cluster.release(app, state.current), cluster.release(app, state.goal)
+    if current is None or goal is None or (state.hold is not None and state.hold.held):
+        return None
+    names, hosts = [], set[str]()
+    for name, numbers in _reported_units(cluster, app, node).items():
+        if name not in current.units or name not in goal.units or goal.units[name].kind != "service":
+            continue
+        staying = common_instances(numbers, assignment.units.get(name, ()) if assignment is not None else ())
+        for number in () if staying == numbers else sorted(set(numbers or (0,)) - set(staying or ())):
+            others = (other for other in cluster.nodes if other != node and cluster.lives(other))
+            reported = {other: _reported_units(cluster, app, other).get(name, ()) for other in others}
+            if host := _hosting_node(reported, number):
+                names.append(f"{name}.{number}" if number else name)
+                hosts.add(host)
+    if not names:
+        return None
+    text = f"{_subject(app, names)} running on {', '.join(sorted(hosts))} and still on {node}"
+    fix = f"Check `hw status --node {node}`, or stop the surplus with `hw stop {app}/{names[0]}@{node}`."
+    units = tuple(sorted({f"{app}/{unit_of(name)}" for name in names}))
+    return _fault(f"doubled:{app}:{node}", text, fix, affects=units)
+
+
+def _preparation_fault(cluster: Cluster, app: str, node: str) -> Condition | None:
+    """Other errors end the rollout at once, or concern a standby node."""
+    state = cluster.apps[app]
+    request, error = cluster.reports.get(node, EMPTY_REPORT).cannot.get(app, {}).get(state.goal, ("", ""))
+    if state.rollout is None or state.goal == state.current or request != LATER:
+        return None
+    text = f"node {node} cannot prepare {app} {_release_name(cluster, app, state.goal)}: {error}"
+    fix = f"Fix the cause on {node}; the node retries automatically."
+    return _fault(f"prepare:{app}:{node}", text, fix, affects=(app,))
+
+
+def untested_units(cluster: Cluster, app: str) -> list[str]:
+    """The services of the current release whose first run is still to come on some node."""
+    reports = (cluster.report(node, app) for node in cluster.nodes if cluster.share(node, app) is not None)
+    current = (report for report in reports if report.release == cluster.apps[app].current)
+    return sorted({unit for report in current for unit in report.untested if unit not in report.failing})
 
 
 def _outdated_fault(cluster: Cluster, app: str, node: str) -> Condition | None:

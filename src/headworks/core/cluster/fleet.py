@@ -2,7 +2,8 @@
 
 An edge node's heartbeat expires only after minutes. While the leader waits for such a node, the node therefore checks
 in every few seconds (`system/cluster/fleet/check_ins.py`). If it stays silent, the rollout continues and reports it as
-pending. Placement is unaffected, so silence alone moves no instances.
+pending. So it does for a node that cannot prepare the release (`preparation.py`). Placement is unaffected, so silence
+alone moves no instances.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from msgspec.structs import replace
 
 from headworks.core.cluster.own_assignment import to_prepare
 from headworks.core.cluster.view import Cluster
-from headworks.model.cluster.assignments import ClusterApp, NodeRollout
+from headworks.model.cluster.assignments import UNPREPARED, ClusterApp, NodeRollout
 
 NAMED_MAX = 5
 
@@ -37,14 +38,15 @@ def is_awaited(cluster: Cluster, node: str) -> bool:
     return False
 
 
-def without_silent(cluster: Cluster, app: str, rollout: NodeRollout | None) -> Cluster:
-    """The cluster with silent nodes marked as down. The canary is exempt, because losing it fails the rollout."""
-    if not cluster.silent:
+def without_skipped(cluster: Cluster, app: str, rollout: NodeRollout | None) -> Cluster:
+    """The cluster with silent and overdue edge nodes marked as down. Losing the canary would fail the rollout."""
+    skipped = cluster.silent | {node for node in cluster.overdue.get(app, ()) if cluster.nodes[node].edge}
+    if not skipped:
         return cluster
-    silent = cluster.silent - {unconfirmed_canary(cluster, app, rollout)}
+    skipped -= {unconfirmed_canary(cluster, app, rollout)}
     return replace(
         cluster,
-        nodes={name: replace(node, gone_at=0.0) if name in silent else node for name, node in cluster.nodes.items()},
+        nodes={name: replace(node, gone_at=0.0) if name in skipped else node for name, node in cluster.nodes.items()},
     )
 
 
@@ -63,7 +65,7 @@ def unconfirmed_canary(cluster: Cluster, app: str, rollout: NodeRollout | None) 
 
 
 def with_pending(cluster: Cluster, name: str, app: ClusterApp, targets: Collection[str]) -> ClusterApp:
-    """Record in the newest result of an app which offline edge nodes have not applied it."""
+    """Record in the newest result of an app which skipped edge nodes have not applied it."""
     ended, pending = app.ended[-1], []
     for node in sorted(node for node, member in cluster.nodes.items() if member.edge and not cluster.lives(node)):
         report = cluster.report(node, name)
@@ -75,6 +77,13 @@ def with_pending(cluster: Cluster, name: str, app: ClusterApp, targets: Collecti
             pending.append(node)
     if not pending:
         return app
-    text = ", ".join(pending[:NAMED_MAX]) + (f" and {len(pending) - NAMED_MAX} more" if pending[NAMED_MAX:] else "")
+    overdue = cluster.overdue.get(name, {}).keys() - cluster.silent
+    text = _listed([node for node in pending if node not in overdue])
+    if unprepared := _listed([node for node in pending if node in overdue]):
+        text = f"{text} (offline) and " * bool(text) + f"{unprepared} {UNPREPARED}"
     confirmed = sum(cluster.report(node, name).release == app.current for node in targets)
     return replace(app, ended=(*app.ended[:-1], replace(ended, pending=text, nodes=min(ended.nodes, confirmed))))
+
+
+def _listed(nodes: list[str]) -> str:
+    return ", ".join(nodes[:NAMED_MAX]) + (f" and {len(nodes) - NAMED_MAX} more" if nodes[NAMED_MAX:] else "")

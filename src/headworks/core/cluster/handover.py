@@ -102,8 +102,37 @@ class Handover:
                 )
                 if turn.is_back and (is_held or held or stopped or started):
                     assignment = replace(assignment, is_new=False)  # only a plain assignment carries these over
-                assignments[name] = replace(assignment, came_held=held, came_stopped=stopped, came_started=started)
+                assignments[name] = replace(
+                    assignment,
+                    came_held=held,
+                    came_stopped=stopped,
+                    came_started=started,
+                    came_untested=self._untested(node, name, assignment),
+                )
         return replace(before, apps=assignments, draining=self.cluster.nodes[node].draining)
+
+    def _untested(self, node: str, app: str, assignment: AppAssignment) -> tuple[str, ...]:
+        """The units that move to this node from one on which they have not passed the release's smoke tests."""
+        before = self.cluster.share(node, app) or AppAssignment(0, {})
+        inherited = () if self.cluster.has_assignment(node) else before.came_untested
+        arriving = assignment.units.keys() - before.units.keys()
+        if not arriving and not inherited:
+            return ()
+        readers = (name for name, member in self.cluster.nodes.items() if name == node or not member.edge)
+        if not all(self.cluster.reports.get(name, EMPTY_REPORT).has_trials for name in readers):
+            return ()
+        untested = {unit for other in self.cluster.nodes for unit in self._untested_on(other, app, assignment.release)}
+        return tuple(sorted((arriving & untested) | (assignment.units.keys() & set(inherited))))
+
+    def _untested_on(self, node: str, app: str, release: int) -> set[str]:
+        """The units of a node that are untested in a release. All are, if the node has yet to finish its update."""
+        assignment, report = self.cluster.share(node, app), self.cluster.report(node, app)
+        if assignment is None:
+            return set()
+        if report.release < release and (report.release or assignment.is_new):
+            return set(assignment.units)
+        incoming = () if self.cluster.has_assignment(node) else assignment.came_untested
+        return {*incoming, *(report.untested if report.release == release else ())}
 
     def _inherited(self, mark: _Mark, node: str, app: str, assignment: AppAssignment) -> tuple[str, ...]:
         """The instances that were held, stopped or started before they moved to this node, and that keep that state.
@@ -178,7 +207,11 @@ class Handover:
     def _is_ready(self, node: str, app: str, unit: str, number: int) -> bool:
         """Whether a node has applied this instance's assignment, and the instance has been ready there."""
         assignment, report = self.cluster.share(node, app), self.cluster.report(node, app)
-        if assignment is None or report.release != assignment.release or not self.cluster.has_assignment(node):
+        if assignment is None or not self.cluster.has_assignment(node):
+            return False
+        has_rolled_back = self.apps[app].rollout is None and bool(report.failed)
+        runs_former_release = has_rolled_back and _includes((report.units or {}).get(unit, ()), number)
+        if report.release != assignment.release and not runs_former_release:
             return False
         return _includes(assignment.units.get(unit, ()), number) and not _includes(report.coming.get(unit, ()), number)
 

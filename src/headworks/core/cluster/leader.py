@@ -15,7 +15,8 @@ from collections.abc import Mapping, Set
 from msgspec import Struct
 from msgspec.structs import replace
 
-from headworks.core.cluster.fleet import with_pending, without_silent
+from headworks.core.cluster import preparation
+from headworks.core.cluster.fleet import with_pending, without_skipped
 from headworks.core.cluster.handover import Handover
 from headworks.core.cluster.placement import place
 from headworks.core.cluster.releases import AppView, advance, begin, is_held
@@ -41,11 +42,14 @@ class Plan(Struct, frozen=True):
     placed: Assignments | None = None
     specs: Specs = {}
     at_rest: Mapping[str, Rest] = {}
+    waits: Mapping[preparation.Wait, float] = {}  # their deadlines
+    next_deadline: float | None = None
 
     @property
     def again_at(self) -> float | None:
         """The monotonic time at which to decide again if nothing changes."""
-        return self.placed.again_at if self.placed is not None else None
+        times = (self.placed.again_at if self.placed is not None else None, self.next_deadline)
+        return min((at for at in times if at is not None), default=None)
 
 
 def decide(cluster: Cluster, before: Plan, now: Now) -> Plan:
@@ -53,6 +57,8 @@ def decide(cluster: Cluster, before: Plan, now: Now) -> Plan:
     placed, specs = before.placed or Assignments(_stored_placement(cluster)), before.specs
     goals = {name: app.goal for name, app in before.apps.items()}
     apps = {name: begin(cluster, name) for name in sorted(cluster.apps.keys() | cluster.wanted.keys())}
+    waits = preparation.deadlines(cluster, apps, before.waits, now.steady)
+    cluster = replace(cluster, overdue=preparation.overdue(cluster, apps, waits, now.steady))
     for _ in range(STEPS_MAX):
         specs = {(name, app.goal): _specs(cluster, specs, name, app.goal) for name, app in apps.items()}
         units = {full: spec for app_specs in specs.values() for full, spec in app_specs.items()}
@@ -78,12 +84,13 @@ def decide(cluster: Cluster, before: Plan, now: Now) -> Plan:
         raise AssertionError("release planning does not converge")
     apps = {name: replace(app, reasons=reasons.get(name, {})) for name, app in apps.items()}
     assignments, at_rest = _node_assignments(cluster, apps, placed, before, now)
-    return Plan(apps, assignments, placed, specs, at_rest)
+    next_deadline = min((at for at in waits.values() if at > now.steady), default=None)
+    return Plan(apps, assignments, placed, specs, at_rest, waits, next_deadline)
 
 
 def _step(view: AppView, now: float) -> ClusterApp:
     """Advance an app's hold and rollout, without waiting for offline edge nodes."""
-    cluster = without_silent(view.cluster, view.name, view.app.rollout)
+    cluster = without_skipped(view.cluster, view.name, view.app.rollout)
     app = advance(replace(view, cluster=cluster, app=is_held(cluster, view.name, view.app, now)), now)
     return app if app.ended is view.app.ended else with_pending(cluster, view.name, app, view.targets)
 
@@ -121,7 +128,7 @@ def _node_assignments(
             new = handover.share(name)
             assigned = written if written is not None and written == new else new
             has_inherited = any(
-                assignment.came_held or assignment.came_stopped or assignment.came_started
+                assignment.came_held or assignment.came_stopped or assignment.came_started or assignment.came_untested
                 for assignment in assigned.apps.values()
             )
             rest = (target, assigned) if _assigned_units(assigned) == target and not has_inherited else None

@@ -3,23 +3,28 @@
 A node makes one change at a time until its state matches the assignment. It rejects assignments from a different store
 history (`refusal`), so that losing or restoring the store never stops running units.
 
+Placement does not depend on the release: a node that cannot run the assigned release keeps its previous one, but still
+stops the instances that have moved.
+
 Called by `system/cluster/apps/assignment.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from headworks.core.cluster.apply_assignment import inherits_start, inherits_stop, reassigned, restricted
+from headworks.core.cluster.apply_assignment import inherits_start, inherits_stop, local_units, reassigned, restricted
 from headworks.core.cluster.moved_stops import is_stopped_by_operator
 from headworks.core.cluster.placement import matches
 from headworks.core.cluster.remote_dependencies import waits_for
 from headworks.core.releases.deployed_apps import release_of
+from headworks.core.releases.release_history import fallbacks
 from headworks.core.releases.upgrade_gate import NOT_STOPPED, is_stopped, unready_services
+from headworks.core.releases.verdicts import trials_of
 from headworks.core.supervision.rollout import HEALTHY
 from headworks.core.supervision.service_hours import closing_after, hours_of
 from headworks.model.cluster.assignments import (
@@ -28,6 +33,7 @@ from headworks.model.cluster.assignments import (
     AppReport,
     ClusterApp,
     ClusterRelease,
+    LateFailure,
     NodeAssignment,
     Wanted,
 )
@@ -35,7 +41,7 @@ from headworks.model.cluster.placement import Here, Node, may_move
 from headworks.model.events import AssignmentApplied, Requested, UpgradeControlled, UpgradeRequested
 from headworks.model.releases.releases import ASKED_BACK, Deployment, Release
 from headworks.model.state import Now, Request, State, Status
-from headworks.names import app_of, number_of, split_app
+from headworks.names import app_of, number_of, split_app, without_app
 from headworks.schedules.windows import is_open
 
 REQUEST_CHARS_MAX = 64
@@ -110,23 +116,27 @@ def next_event(
     if assignment is None:
         if deployment is None:
             return None
-        if (rollout := deployment.rollout) is not None:  # a first release may await a unit that failed elsewhere
-            is_first = not rollout.old and not rollout.is_back and not rollout.reason
-            return UpgradeControlled(app, "cancel", BY) if is_first else None
+        if deployment.rollout is not None:
+            return _leaving_during_upgrade(state, deployment)
         name = request_id(node, f"r-{now.wall * 1000:.0f}")
         return UpgradeRequested(app, 0, Request(name, "apply", (), BY, now.wall, {"app": app}), is_back=True)
     release = release_of(state, app, assignment.release)
     if release is None:
-        return None  # it is being prepared
+        return None  # it is being prepared; see `withdrawal`
     if deployment is not None and deployment.rollout is not None:
         return _during_upgrade(state, deployment, assignment)
     if deployment is not None and deployment.current == assignment.release:
-        return None if restricted(release, assignment.units) == release else _applied(app, assignment)
+        is_applied = restricted(release, assignment.units) == release
+        return (
+            None
+            if is_applied and _are_assigned(state, app, fallbacks(state, app), assignment)
+            else _applied(app, assignment)
+        )
     if deployment is None and not assignment.is_new:
         return _applied(app, assignment)
     name = request_id(node, assignment.request)
-    if _has_failed(release, name):
-        return None
+    if _has_failed(release, name) or _has_failed_late(release, assignment):
+        return None if deployment is None else _applied_to_current(state, deployment, assignment)
     if name in state.requests:  # the node is returning to a release that it ran before
         name = request_id(f"{node}.{now.wall * 1000:.0f}", assignment.request)
     args: dict[str, object] = {"app": app, "release": release.name}
@@ -140,7 +150,65 @@ def next_event(
 
 def _applied(app: str, assignment: AppAssignment) -> AssignmentApplied:
     inherited = assignment.came_held, assignment.came_stopped, assignment.came_started
-    return AssignmentApplied(app, assignment.release, assignment.units, assignment.held, *inherited)
+    return AssignmentApplied(
+        app, assignment.release, assignment.units, assignment.held, *inherited, assignment.came_untested
+    )
+
+
+def _are_assigned(state: State, app: str, numbers: Iterable[int], assignment: AppAssignment) -> bool:
+    """Whether these releases are restricted to the assigned instances."""
+    releases = filter(None, (release_of(state, app, number) for number in numbers))
+    return all(reassigned(state, release, assignment.release, assignment.units) == release for release in releases)
+
+
+def _applied_to_current(state: State, deployment: Deployment, assignment: AppAssignment) -> AssignmentApplied | None:
+    """Apply the placement to the release that the node has rolled back to."""
+    current = release_of(state, deployment.app, deployment.current)
+    if current is None or (placed := reassigned(state, current, assignment.release, assignment.units)) == current:
+        return None
+    placement = replace(assignment, release=current.number, units=local_units(placed), came_untested=())
+    return _applied(deployment.app, placement)
+
+
+def withdrawal(
+    state: State, app: str, assignment: AppAssignment, declared: Collection[str]
+) -> AssignmentApplied | None:
+    """Stop the instances that have moved while the node cannot start the assigned release; None if there are none.
+
+    `declared` has the units of that release. The others cannot have moved, and run until it replaces them.
+    """
+    deployment = state.deployments.get(app)
+    current = release_of(state, app, deployment.current) if deployment is not None else None
+    if deployment is None or current is None or current.number == assignment.release:
+        return None
+    running, remaining = local_units(current), dict[str, Here]()
+    for name, numbers in running.items():
+        assigned = assignment.units.get(name, ()) if name in declared else None
+        if (staying := common_instances(numbers, assigned)) != ():
+            remaining[name] = staying
+    return None if remaining == running else AssignmentApplied(app, current.number, remaining, assignment.held)
+
+
+def common_instances(running: Here, assigned: Here) -> Here:
+    """The running instances of a unit that are assigned. A unit that only one side numbers stays as it is."""
+    if assigned == ():
+        return ()
+    if running is None or assigned is None:
+        return running
+    return tuple(number for number in running if number in assigned)
+
+
+def _leaving_during_upgrade(state: State, deployment: Deployment) -> AssignmentApplied | UpgradeControlled | None:
+    """All instances have moved. They stop at once, and the app is removed after the rollout."""
+    app, rollout = deployment.app, deployment.rollout
+    assert rollout is not None
+    may_cancel = not rollout.is_back and not rollout.reason
+    if may_cancel and (rollout.paused or not rollout.old):  # a first release may await a unit that failed elsewhere
+        return UpgradeControlled(app, "cancel", BY)
+    nothing = AppAssignment(rollout.new, {})
+    if not rollout.old or _are_assigned(state, app, (rollout.old, rollout.new), nothing):
+        return None
+    return _applied(app, nothing)
 
 
 def _during_upgrade(
@@ -150,10 +218,7 @@ def _during_upgrade(
     assert rollout is not None
     if not rollout.is_back and not rollout.reason and assignment.release == rollout.old:
         return UpgradeControlled(app, "cancel", BY)
-    used = [stored for number in (rollout.old, rollout.new) if (stored := release_of(state, app, number)) is not None]
-    if all(reassigned(state, release, assignment.release, assignment.units) == release for release in used):
-        return None
-    return _applied(app, assignment)
+    return None if _are_assigned(state, app, (rollout.old, rollout.new), assignment) else _applied(app, assignment)
 
 
 def report_of(state: State, app: str, assignment: AppAssignment | None, node: str) -> AppReport:
@@ -171,8 +236,10 @@ def report_of(state: State, app: str, assignment: AppAssignment | None, node: st
     )
     units = state.spec.units.values() if state.spec is not None else ()
     report = replace(report, units={unit.name: unit.here for unit in units if unit.app == app and unit.here != ()})
-    if (current := release_of(state, app, release)) is not None and current.warning:
-        report = replace(report, warning=current.warning)
+    if (current := release_of(state, app, release)) is not None:
+        trials = {without_app(name): trial for name, trial in sorted(trials_of(current).items())}
+        failing = tuple(name for name, trial in trials.items() if trial.failure)
+        report = replace(report, warning=current.warning or "", untested=tuple(trials), failing=failing)
     if assignment is not None and not assignment.held:
         report = replace(report, on_hold=_held_instances(state, app))
     if deployment is not None and deployment.rollout is not None:
@@ -180,7 +247,12 @@ def report_of(state: State, app: str, assignment: AppAssignment | None, node: st
     elif assignment is not None and assignment.is_back:
         report = _with_unready(report, state, app)
     desired = release_of(state, app, assignment.release) if assignment is not None else None
-    if assignment is None or desired is None or not desired.request.startswith(request_id(node, assignment.request)):
+    if assignment is None or desired is None:
+        return report
+    report = replace(report, late_failure=_late_failure(desired))
+    if not is_busy and release != assignment.release and _has_failed_late(desired, assignment):
+        return replace(report, tried=assignment.request, failed=desired.reason)
+    if not desired.request.startswith(request_id(node, assignment.request)):
         return report
     has_failed = (
         not is_busy and release != assignment.release and _has_failed(desired, request_id(node, assignment.request))
@@ -202,6 +274,16 @@ def _has_failed(release: Release, request: str) -> bool:
     """Whether this request deployed the release and it was rolled back automatically. It is then not retried."""
     is_requested = release.reason.startswith(ASKED_BACK)
     return release.request.startswith(request) and release.outcome == "rolled back" and not is_requested
+
+
+def _has_failed_late(release: Release, assignment: AppAssignment) -> bool:
+    """Whether a first run failed and the node rolled back. Only a deployment or a requested rollback retries it."""
+    return release.outcome == "rolled back" and not assignment.is_new and _late_failure(release) is not None
+
+
+def _late_failure(release: Release) -> LateFailure | None:
+    failed = (item for item in sorted(trials_of(release).items()) if item[1].failure and not item[1].only_alerts)
+    return next((LateFailure(release.number, without_app(name), trial.failure) for name, trial in failed), None)
 
 
 def _is_held(state: State, app: str) -> bool:

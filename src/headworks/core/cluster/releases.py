@@ -8,6 +8,9 @@ Nodes with migrations go first, then the node of the units without `node:`, whic
 release goes through its waves and tests (`core/releases/upgrades.py`). A node that is down does not delay the others,
 and gets the release when it recovers. A release that would leave a unit without any node is rejected at the start.
 
+A service that did not run during the rollout is tested at its first start (`core/releases/trials.py`). If it fails,
+all nodes roll back, unless another node has verified it.
+
 Servers precede edge nodes (`fleet.py`), and canaries precede the other nodes of their role.
 
 If a node waits for a unit on a later node, that node gets the release too, which prevents a deadlock.
@@ -26,8 +29,8 @@ from msgspec.structs import replace
 
 from headworks.core.cluster.fleet import unconfirmed_canary
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster
-from headworks.core.releases.release_history import with_result
-from headworks.model.cluster.assignments import LATER, ClusterApp, Ended, NodeRollout, Units
+from headworks.core.releases.release_history import cluster_history, rollback_target, with_result
+from headworks.model.cluster.assignments import BY, LATER, ClusterApp, Ended, NodeRollout, Units
 from headworks.model.cluster.fleet import is_canary
 from headworks.names import app_of
 
@@ -57,7 +60,7 @@ def begin(cluster: Cluster, name: str) -> ClusterApp:
             rollout = replace(rollout, is_back=True, reason=f"cancelled by {desired.cancelled}")
         return replace(app, rollout=replace(rollout, paused=desired.paused))
     if desired.request == app.taken:
-        return app
+        return _after_late_failure(cluster, name, app)
     app = replace(app, current=app.current or desired.before)
     rollout = NodeRollout(app.current, desired.release, desired.request, desired.by)
     if desired.is_back:
@@ -66,6 +69,38 @@ def begin(cluster: Cluster, name: str) -> ClusterApp:
             is_asked_back=True, reason=f"asked by {desired.by}",
         )  # fmt: skip
     return replace(app, rollout=rollout, taken=desired.request)
+
+
+def _after_late_failure(cluster: Cluster, name: str, app: ClusterApp) -> ClusterApp:
+    """Begin a rollback if a first run has failed. It continues the request that activated the release, so that nodes
+    which have rolled back by themselves do not try the release again.
+    """
+    for node in sorted(cluster.reports.keys() & cluster.nodes.keys()):
+        failure = cluster.report(node, name).late_failure
+        if failure is None or failure.release != app.current or _is_verified(cluster, name, app, failure.unit):
+            continue
+        if (target := rollback_target(cluster_history(app, cluster.releases.get(name, {})))) is not None:
+            reached, reason = tuple(cluster.holders(name)), f"{node}: {failure.reason}"
+            rollout = NodeRollout(target, app.current, app.request, BY, reached, is_back=True, reason=reason)
+            return replace(app, rollout=rollout)
+    return app
+
+
+def _is_verified(cluster: Cluster, name: str, app: ClusterApp, unit: str) -> bool:
+    """Whether a unit of the current release has passed on some node, so that its failure is specific to another."""
+    reports = (cluster.report(node, name) for node, report in cluster.reports.items() if report.has_trials)
+    return any(
+        report.release == app.current and unit in (report.units or ()) and unit not in report.untested
+        for report in reports
+    )
+
+
+def is_rejected(app: ClusterApp, number: int) -> bool:
+    """Whether a release is being rolled back after a failure or a cancellation, or its last rollout ended that way."""
+    if (rollout := app.rollout) is not None and rollout.new == number:
+        return rollout.is_back and not rollout.is_asked_back
+    last = next((result for result in reversed(app.ended) if result.tried == number), None)
+    return last is not None and bool(last.reason) and number != app.current
 
 
 def is_held(cluster: Cluster, name: str, app: ClusterApp, now: float) -> ClusterApp:
@@ -183,6 +218,8 @@ def _unprepared_nodes(view: AppView, rollout: NodeRollout) -> tuple[dict[str, st
         request, reason = report.cannot.get(view.name, {}).get(rollout.goal, ("", ""))
         if reason and request == rollout.request:
             return waits, f"{node}: {reason}"
+        if overdue := view.cluster.overdue.get(view.name, {}).get(node):
+            return waits, f"{node}: {overdue}"
         waits[node] = reason if request == LATER else ""
     return waits, ""
 
@@ -276,7 +313,8 @@ def _end_rollback(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp
 def _cannot_roll_back(view: AppView, rollout: NodeRollout, node: str) -> bool:
     report = view.cluster.report(node, view.name)
     has_failed = report.tried == f"{rollout.request}{ROLLBACK_SUFFIX}" and report.failed and report.state == "runs"
-    return bool(has_failed or view.cluster.preparation_error(node, view.name, rollout.old))
+    is_overdue = node in view.cluster.overdue.get(view.name, ())
+    return bool(has_failed or is_overdue or view.cluster.preparation_error(node, view.name, rollout.old))
 
 
 def _has_converged(view: AppView, node: str, release: int) -> bool:

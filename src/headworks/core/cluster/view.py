@@ -33,6 +33,7 @@ class Cluster(Struct, frozen=True):
     revisions: Mapping[str, int] = {}
     reports: Mapping[str, NodeReport] = {}
     silent: frozenset[str] = frozenset()  # edge nodes that do not respond, although their heartbeat has not expired
+    overdue: Mapping[str, Mapping[str, str]] = {}  # by app and node: why a rollout no longer waits for its preparation
 
     def lives(self, node: str) -> bool:
         """Whether a node is a member and is up."""

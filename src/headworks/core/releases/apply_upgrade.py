@@ -21,12 +21,13 @@ from headworks.core.draft import (
     put_request,
     record_event,
 )
-from headworks.core.releases import release_history
+from headworks.core.releases import release_history, trials
 from headworks.core.releases.deployed_apps import from_files, release_of, releases_of, units_of, with_deployed
 from headworks.core.releases.release_tasks import run_once
 from headworks.core.releases.upgrade_gate import is_stopped, still_serving, tasks_done, unready_services
 from headworks.core.releases.upgrade_waves import changed_units, units_in_wave, waves
 from headworks.core.releases.upgrades import begin_queued, name_of, reject, start_tasks, units_of_wave
+from headworks.core.releases.verdicts import release_on_trial, trials_of
 from headworks.core.supervision.operator_requests import prune_closed, stop
 from headworks.model import actions as a
 from headworks.model.cluster.assignments import BY
@@ -47,6 +48,8 @@ def enter_wave(draft: Draft, decision: a.EnterWave, now: Now) -> None:
         old, new = (units_of(draft, decision.app, number) for number in (rollout.old, rollout.new))
         units |= {name for name in units_in_wave(old, new, decision.wave) if draft.unit(name) is None}
     done = tasks_done(draft, rollout) if decision.wave == rollout.wave else frozenset()
+    if not rollout.is_back:
+        trials.end_wave(draft, decision.app, rollout)
     rollout = _update_rollout(
         draft,
         deployment,
@@ -56,10 +59,14 @@ def enter_wave(draft: Draft, decision: a.EnterWave, now: Now) -> None:
         spent_s=0.0,
         drained_s=0.0,
         counted_at=now.steady,
+        reboots=0,
     )
+    before = draft.spec.units if draft.spec is not None else {}
     use_release(draft, decision.app, now)
     if not rollout.is_back:
+        trials.begin_wave(draft, decision.app, rollout)
         start_tasks(draft, rollout, now)
+    trials.tests_changed(draft, before, trials_of(release_on_trial(draft, decision.app)))
     # No task runs during a rollback.
     changed = [name for name in units if not rollout.is_back or _is_service(draft, name)]
     if changed:
@@ -123,6 +130,8 @@ def end_upgrade(draft: Draft, decision: a.EndUpgrade, now: Now) -> None:
     app = decision.app
     deployment, rollout = _active_rollout(draft, app)
     current, files = rollout.old if rollout.is_back else rollout.new, _file_config(draft, app)
+    if not rollout.is_back:
+        trials.end_wave(draft, app, rollout)
     active = release_history.local_history(draft, app).active
     active = release_history.activated(active, current, is_rollback=rollout.is_back)
     put_deployment(draft, Deployment(app, current, blocked=deployment.blocked, earlier=active[:-1]))
@@ -137,7 +146,10 @@ def end_upgrade(draft: Draft, decision: a.EndUpgrade, now: Now) -> None:
         put_release(draft, msgspec.structs.replace(new, outcome=outcome, reason=reason, ended_at=now.wall))
     if rollout.is_back and (old := release_of(draft, app, current)) is not None and old.outcome != "released":
         put_release(draft, msgspec.structs.replace(old, outcome="released", reason="", ended_at=now.wall))
-    if not current:  # the first deployment failed, or the app was removed
+    if current:
+        trials.restart_clocks(draft, app)
+        trials.expire_fallbacks(draft, app)
+    else:  # the first deployment failed, or the app was removed
         del draft.deployments[app]
         draft.writes.add(deployment_key(app))
     text = _result_text(draft, app, rollout, current)

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from headworks.core.releases.deployed_apps import releases_of
 from headworks.core.releases.upgrades import name_of
+from headworks.core.releases.verdicts import release_on_trial, trials_of
 from headworks.model.cluster.assignments import ClusterApp, ClusterRelease
 from headworks.model.health.conditions import FAULTS, Condition, Kind
 from headworks.model.releases.releases import ASKED_BACK, CANCELLED, Deployment
@@ -62,6 +63,19 @@ def paused_faults(state: State) -> Iterator[Condition]:
             text = f"deployment of {app} {name_of(state, app, rollout.new)} failed and is paused: {rollout.paused}"
             fix = f"run `hw upgrade {app} --resume` or `--cancel`"
             yield Condition(f"paused:{app}", text, fix, "hw app ls", (app,), final=True, kind=Kind.DEPLOYMENT)
+
+
+def first_run_faults(state: State) -> Iterator[Condition]:
+    """Yield an alert for each service that has failed after its deployment, and whose release is still current."""
+    for app, deployment in state.deployments.items():
+        release = release_on_trial(state, app)
+        if release is None or deployment.rollout is not None:
+            continue
+        for unit, trial in trials_of(release).items():
+            if trial.failure:
+                text = f"{app} {release.name} failed after its deployment and was not rolled back: {trial.failure}"
+                fix = f"deploy a corrected release, run `hw rollback {app}`, or test it again with `hw restart {unit}`"
+                yield Condition(f"first-run:{unit}", text, fix, f"hw why {unit}", (unit,), final=True)
 
 
 def _faults(app: str, result: _Result, *, cluster_wide: bool = False) -> Iterator[Condition]:

@@ -13,7 +13,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct
 
-from headworks.core.releases.deployed_apps import releases_of
+from headworks.core.releases.deployed_apps import release_of, releases_of
+from headworks.core.releases.verdicts import trials_of
 from headworks.model.cluster.assignments import ClusterApp, ClusterRelease, Ended, Wanted
 from headworks.model.releases.releases import ASKED_BACK, Deployment
 from headworks.model.state import State
@@ -31,7 +32,7 @@ class History(Struct, frozen=True):
     active: tuple[int, ...]  # the stack, oldest first
     names: Mapping[int, str]  # all known releases; those with equal names share a directory
     rejected: frozenset[int] = frozenset()  # their last deployment failed, or never began
-    pending: frozenset[int] = frozenset()  # queued, or part of a rollout
+    pending: frozenset[int] = frozenset()  # queued, part of a rollout, or the fallback of an untested service
 
 
 def activated(active: tuple[int, ...], number: int, *, is_rollback: bool) -> tuple[int, ...]:
@@ -94,8 +95,19 @@ def local_history(state: State, app: str) -> History:
     pending = {rollout.old, rollout.new} if rollout is not None else set()
     pending |= {deployment.queued[0]} if deployment.queued is not None else set()
     pending |= {release.number for release in releases[-1:] if not release.outcome and not release.request}  # prepared
+    pending |= fallbacks(state, app)
     names = {release.number: release.name for release in releases}
     return History(current, active, names, rejected.difference(active), frozenset(pending))
+
+
+def fallbacks(state: State, app: str) -> set[int]:
+    """Return the releases that failures of untested services would restore, one after the other."""
+    numbers: set[int] = set()
+    number = state.deployments[app].current if app in state.deployments else 0
+    while number and number not in numbers:
+        numbers.add(number)
+        number = max((trial.fallback for trial in trials_of(release_of(state, app, number)).values()), default=0)
+    return numbers - {state.deployments[app].current} if numbers else numbers
 
 
 def cluster_history(app: ClusterApp, releases: Mapping[int, ClusterRelease], desired: Wanted | None = None) -> History:

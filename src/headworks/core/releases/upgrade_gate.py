@@ -2,7 +2,9 @@
 
 All instances that should run must have been healthy on the new release for `healthy_for` and passed the smoke tests,
 and the wave's tasks must have succeeded. Services that are stopped, held or outside their hours only get the new
-configuration. A permanent failure ends the wait early; otherwise the release has until its `deadline`.
+configuration, and pass this gate when they first run (`trials.py`).
+
+A permanent failure ends the wait early; otherwise the release has until its `deadline`.
 The last wave then waits for the check of the app's sources, which has its own time limit.
 
 Called by `upgrades.py`; `system/api/deployment/apps.py` shows the reason for a wait.
@@ -18,20 +20,22 @@ from headworks.core.draft import instances_of
 from headworks.core.releases import smoke_tests
 from headworks.core.releases.deployed_apps import units_of
 from headworks.core.releases.release_tasks import run_once, succeeded_in
-from headworks.core.releases.upgrade_waves import waves
+from headworks.core.releases.upgrade_waves import restarts, waves
+from headworks.core.releases.verdicts import release_on_trial, trials_of
 from headworks.core.supervision import rollout as instance_rollout
 from headworks.core.supervision import standby
 from headworks.core.supervision.renamed_units import running_predecessor
 from headworks.model.cluster.assignments import BY
 from headworks.model.releases.releases import Deployment, Rollout
 from headworks.model.specs import UnitSpec, Upgrade
-from headworks.model.state import Instance, Now, State, Status
+from headworks.model.state import Instance, Now, Run, State, Status
 from headworks.names import app_of
 
 NOT_STOPPED = "not_stopped"  # upgrade request argument: this node's holds apply to instances, not to the app
 FAILURES_MAX = 3  # consecutive failures that fail the wave before its deadline …
 FAILING_S = 10.0  # … unless the wave is younger than this: dependencies may still be starting
 SLACK_S = 60.0  # for spawning and smoke tests, when a slow start extends the default deadline
+ROUNDING_S = 0.001  # of a wave's start, which is computed from its elapsed time
 BACK_S = 60.0  # how long a rollback wave may delay the next, unless its units are starting or stopping
 
 
@@ -56,10 +60,22 @@ def check(state: State, deployment: Deployment, now: Now) -> Gate:
     """Whether the next wave may begin."""
     rollout = deployment.rollout
     assert rollout is not None
-    gate = _check_units(state, deployment, now)
+    gate = _failed_first_run(state, deployment.app, rollout, now) or check_units(state, deployment, now)
     if gate.state == "passed" and rollout.sources and _is_last_wave(state, deployment.app, rollout):
         return Gate(rollout.sources.state, rollout.sources.text)
     return gate
+
+
+def _failed_first_run(state: State, app: str, rollout: Rollout, now: Now) -> Gate | None:
+    """The failure of a service that has started since its wave ended. The deployment does not wait for such runs."""
+    for name, trial in trials_of(release_on_trial(state, app)).items():
+        unit = state.unit(name)
+        if unit is None or name in rollout.units or trial.failure:
+            continue
+        for instance in instances_of(state, name):
+            if (gate := _service_gate(state, unit, instance, rollout, now)).state == "failed":
+                return gate
+    return None
 
 
 def awaits_sources(state: State, deployment: Deployment, now: Now) -> bool:
@@ -67,7 +83,7 @@ def awaits_sources(state: State, deployment: Deployment, now: Now) -> bool:
     rollout = deployment.rollout
     if rollout is None or rollout.paused or not rollout.sources or rollout.sources.state != "pending":
         return False
-    return _is_last_wave(state, deployment.app, rollout) and _check_units(state, deployment, now).state == "passed"
+    return _is_last_wave(state, deployment.app, rollout) and check_units(state, deployment, now).state == "passed"
 
 
 def _is_last_wave(state: State, app: str, rollout: Rollout) -> bool:
@@ -75,7 +91,8 @@ def _is_last_wave(state: State, app: str, rollout: Rollout) -> bool:
     return not rollout.is_back and rollout.wave >= len(waves(old, new)) - 1
 
 
-def _check_units(state: State, deployment: Deployment, now: Now) -> Gate:
+def check_units(state: State, deployment: Deployment, now: Now) -> Gate:
+    """Whether the units of a wave have passed, regardless of the app's sources."""
     rollout = deployment.rollout
     assert rollout is not None
     if stopping := _stopping_for_removal(state, deployment.app, rollout):
@@ -302,6 +319,8 @@ def _task_gate(state: State, instance: Instance, rollout: Rollout) -> Gate:
         return Gate("pending", f"{name} is still running")
     if last is None or last.request != rollout.request:
         return Gate("failed", f"{name} did not run because its start was cancelled")
+    if last.exit is not None and not last.exit.known:
+        return Gate("failed", f"{name} failed: {last.exit}; set `rerun_safe: true` if it may be repeated")
     return Gate("failed", f"{name} failed: {last.exit}")
 
 
@@ -316,6 +335,8 @@ def _service_gate(state: State, unit: UnitSpec, instance: Instance, rollout: Rol
     if instance.held or not instance.up or instance.status is Status.DONE or unit.awaits_secret:
         return PASSED
     reason = f"{name} {instance.status.phrase}: {instance.reason}"
+    if run is not None and run.platform_start != state.platform_start:
+        return Gate("pending", f"waiting for {name} to start again after the restart of the platform")
     if name == unit.standby_name and standby.is_outdated(state, instance):
         return Gate("pending", reason)
     if instance.keeps:
@@ -323,11 +344,14 @@ def _service_gate(state: State, unit: UnitSpec, instance: Instance, rollout: Rol
         at = progress.at if progress is not None else None
         return Gate("pending", progress.reason if progress is not None and progress.reason else reason, at)
     last, applied = instance.last, state.index.digests[unit.full_name]
+    if run is not None and run.digest != applied and not restarts(unit):
+        return PASSED  # it gets the release at its next start
     if instance.status is Status.FAILED:  # a failure of the previous release is followed by a new start
         is_stale = last is not None and last.digest != applied and not rollout.is_back
         return Gate("pending" if is_stale else "failed", reason)
     is_healthy = instance.status in instance_rollout.HEALTHY
-    end = last.exit if last is not None and last.digest == applied else None
+    started_at = now.steady - spent_s(rollout, now)
+    end = last.exit if last is not None and last.digest == applied and _ended_since(state, last, started_at) else None
     if end is not None and end.cause == "timeout" and not is_healthy and not rollout.is_back:
         return Gate("failed", f"{name} failed: {end}")  # `ready: {within: …}` has expired
     if not is_healthy and instance.failures >= FAILURES_MAX and spent_s(rollout, now) >= FAILING_S:
@@ -338,7 +362,12 @@ def _service_gate(state: State, unit: UnitSpec, instance: Instance, rollout: Rol
         return Gate("pending", reason)
     if rollout.is_back:
         return PASSED
-    return _tested(state, unit, instance, now, now.steady - spent_s(rollout, now))
+    return _tested(state, unit, instance, now, started_at)
+
+
+def _ended_since(state: State, run: Run, at: float) -> bool:
+    """Whether a run's end is evidence about this step. One that a restart of the machine interrupted is not."""
+    return run.platform_start == state.platform_start and (run.ended_at or 0.0) >= at - ROUNDING_S
 
 
 def _tested(state: State, unit: UnitSpec, instance: Instance, now: Now, started_at: float) -> Gate:
@@ -348,7 +377,7 @@ def _tested(state: State, unit: UnitSpec, instance: Instance, now: Now, started_
     """
     assert instance.run is not None
     upgrade, run = upgrade_of(unit), instance.run
-    if run.smoke_ok is False:
+    if smoke_tests.has_failed(run):
         return Gate("failed", f"{instance.name} failed a smoke test: {run.smoke}")
     until = max(instance.since_at, started_at) + upgrade.healthy_for_s
     if now.steady < until:

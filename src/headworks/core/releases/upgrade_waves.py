@@ -20,7 +20,7 @@ from headworks.model.cluster.placement import same_placement
 from headworks.model.digests import run_digest
 from headworks.model.releases.releases import is_release_task
 from headworks.model.scheduling.triggers import After
-from headworks.model.specs import DEPENDS, UnitSpec
+from headworks.model.specs import DEPENDS, Probe, UnitSpec
 
 Units = Mapping[str, UnitSpec]
 
@@ -175,7 +175,13 @@ def _is_affected(before: UnitSpec, unit: UnitSpec) -> bool:
     """Whether a unit must pass the gate, because its processes are replaced or checked differently."""
     if is_release_task(unit) and not is_release_task(before):
         return True
-    return before.health != unit.health or (_is_replaced(before, unit) and restarts(unit))
+    has_new_tests = bool(smoke_of(unit)) and smoke_of(unit) != smoke_of(before)
+    return before.health != unit.health or has_new_tests or (_is_replaced(before, unit) and restarts(unit))
+
+
+def smoke_of(unit: UnitSpec) -> tuple[Probe, ...]:
+    """The smoke tests of a service."""
+    return unit.upgrade.smoke if unit.kind == "service" and unit.upgrade is not None else ()
 
 
 def restarts(unit: UnitSpec) -> bool:

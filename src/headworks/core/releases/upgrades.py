@@ -27,10 +27,11 @@ from headworks.core.draft import (
     put_request,
     record_event,
 )
-from headworks.core.releases import release_history, upgrade_gate
+from headworks.core.releases import smoke_tests, trials, upgrade_gate
 from headworks.core.releases.deployed_apps import release_of, units_of
 from headworks.core.releases.release_tasks import run_once
 from headworks.core.releases.upgrade_waves import changed_units, waves
+from headworks.core.releases.verdicts import trials_of
 from headworks.core.supervision import standby
 from headworks.model.actions import Decision, EndUpgrade, EnterWave, NoteProgress, PauseUpgrade, RollBack
 from headworks.model.events import (
@@ -41,17 +42,21 @@ from headworks.model.events import (
     UpgradeControlled,
     UpgradeRequested,
 )
-from headworks.model.releases.releases import ASKED_BACK, CANCELLED, Deployment, Rollout, SourceCheck
+from headworks.model.releases.releases import (
+    ASKED_BACK,
+    CANCELLED,
+    Deployment,
+    Rollout,
+    SourceCheck,
+    Trial,
+    rollout_name,
+)
 from headworks.model.state import Instance, Now, Request, Start, State, Status
 from headworks.names import app_of, instance_of
 
 PROGRESS_INTERVAL_S = 10.0  # interval for storing a wave's elapsed time, in case of power loss
 DRAIN_STEP_S = 1.0  # the deadline restarts at most this often, since each restart is a write
-
-
-def rollout_name(app: str) -> str:
-    """The name that stands for an app's upgrade in `touched` and the timers."""
-    return f"+{app}"
+REBOOTS_MAX = 3  # that repeat a wave; then its deadline keeps counting, in case the release crashes the machine
 
 
 # --- events
@@ -70,6 +75,8 @@ def requested(draft: Draft, event: UpgradeRequested, now: Now) -> None:
     if (release := event.release or release_of(draft, app, event.number)) is not None:
         release = msgspec.structs.replace(release, outcome="", reason="", ended_at=None, warning=msgspec.UNSET)
         put_release(draft, msgspec.structs.replace(release, request=request.id, restored=msgspec.UNSET))
+    if event.rejects_current:
+        reject(draft, app, deployment.current, event.number)
     if deployment.rollout is not None:
         _queue(draft, deployment, event, now)
     elif event.is_back:
@@ -88,17 +95,15 @@ def requested(draft: Draft, event: UpgradeRequested, now: Now) -> None:
 
 
 def reject(draft: Draft, app: str, number: int, restored: int) -> None:
-    """Record that a release is rejected, with those between it and the restored one."""
-    active = release_history.local_history(draft, app).active
-    skipped = active[active.index(restored) + 1 :] if restored in active else ()
-    for rejected in {number, *skipped} - {restored}:
-        if (release := release_of(draft, app, rejected)) is not None:
-            put_release(draft, msgspec.structs.replace(release, restored=restored))
+    """Record that a release is rejected in favour of another."""
+    if number != restored and (release := release_of(draft, app, number)) is not None:
+        put_release(draft, msgspec.structs.replace(release, restored=restored))
 
 
 def _begin(draft: Draft, deployment: Deployment, rollout: Rollout, now: Now) -> None:
     app, request = deployment.app, draft.requests.get(rollout.request)
     put_deployment(draft, msgspec.structs.replace(deployment, rollout=rollout, queued=None))
+    _reset_trials(draft, app, rollout)
     numbers = (rollout.new, rollout.old) if rollout.is_back else (rollout.old, rollout.new)
     source, target = (name_of(draft, app, number) for number in numbers)
     by = request.by if request is not None else "system"
@@ -112,6 +117,16 @@ def _begin(draft: Draft, deployment: Deployment, rollout: Rollout, now: Now) -> 
         **{"from": source},
     )
     draft.touched.add(rollout_name(app))
+
+
+def _reset_trials(draft: Draft, app: str, rollout: Rollout) -> None:
+    """A deployment tests its release anew. An operator who restores a failed release overrules its rollback."""
+    release = release_of(draft, app, rollout.old if rollout.is_back else rollout.new)
+    if release is None or rollout.old == rollout.new:
+        return
+    kept = trials_of(release) if rollout.is_back else {}
+    overruled = {name: Trial(only_alerts=True) for name, trial in kept.items() if trial.failure}
+    trials.put_trials(draft, release, {**kept, **overruled})
 
 
 def _queue(draft: Draft, deployment: Deployment, event: UpgradeRequested, now: Now) -> None:
@@ -179,8 +194,8 @@ def _retry_wave(draft: Draft, rollout: Rollout, now: Now) -> None:
         if (extra := standby.standby_of(draft, unit)) is not None and standby.failure_of(extra):
             put_instance(draft, extra, up=False)  # a fresh one replaces it
     for instance in [instance for unit in rollout.units for instance in instances_of(draft, unit)]:
-        if instance.run is not None and instance.run.smoke_ok is False:
-            put_instance(draft, instance, run=msgspec.structs.replace(instance.run, smoke_ok=None, smoke=""))
+        if instance.run is not None and smoke_tests.has_failed(instance.run):
+            put_instance(draft, instance, run=smoke_tests.without_result(instance.run))
         elif instance.up and instance.status is Status.FAILED and not instance.starts:
             starts = (Start("deployment resumed", now.steady),)
             put_instance(draft, instance, starts=starts, failures=0, recent=())
@@ -217,10 +232,11 @@ def run_ending(draft: Draft, instance: Instance, now: Now) -> None:
 def smoke_tested(draft: Draft, event: SmokeTested, now: Now) -> None:
     """Store a smoke test result with its run."""
     instance = draft.instances.get(instance_of(event.run))
-    if instance is None or instance.run is None or instance.run.id != event.run or instance.run.smoke_ok is not None:
+    if instance is None or instance.run is None or instance.run.id != event.run:
         return
-    run = msgspec.structs.replace(instance.run, smoke_ok=event.ok, smoke=event.detail)
-    put_instance(draft, instance, run=run)
+    if not smoke_tests.awaits_result(draft, instance.run):
+        return
+    put_instance(draft, instance, run=smoke_tests.with_result(instance.run, event.ok, event.detail))
     unit = draft.unit(instance.unit)
     if unit is not None:
         draft.touched.update(unit.instance_names())  # the next one may be replaced now
@@ -256,13 +272,16 @@ def rebuilt(draft: Draft, event: ReleasesRebuilt, now: Now) -> None:
 
 
 def platform_seen(draft: Draft, now: Now, *, is_new_start: bool) -> None:
-    """Continue all upgrades. The time while the platform was down does not count."""
+    """Continue all upgrades and trials. A new platform start repeats their step, because all services start again."""
     for deployment in list(draft.deployments.values()):
-        if (rollout := deployment.rollout) is not None:
-            if is_new_start:
-                rollout = msgspec.structs.replace(rollout, counted_at=now.steady)
-                put_deployment(draft, msgspec.structs.replace(deployment, rollout=rollout))
-            draft.touched.add(rollout_name(deployment.app))
+        if is_new_start:
+            trials.restart_clocks(draft, deployment.app)
+        if is_new_start and (rollout := deployment.rollout) is not None:
+            rollout = msgspec.structs.replace(rollout, counted_at=now.steady, reboots=rollout.reboots + 1)
+            if rollout.reboots <= REBOOTS_MAX:
+                rollout = msgspec.structs.replace(rollout, spent_s=0.0, drained_s=0.0)
+            put_deployment(draft, msgspec.structs.replace(deployment, rollout=rollout))
+        draft.touched.add(rollout_name(deployment.app))
 
 
 # --- decisions

@@ -18,6 +18,7 @@ import msgspec
 from headworks.core.releases.deployed_apps import release_of, releases_of
 from headworks.model.releases.releases import Release, Trial
 from headworks.model.state import State
+from headworks.names import without_app
 
 
 class Verdict(StrEnum):
@@ -57,6 +58,23 @@ def release_named(state: State, app: str, name: str) -> Release | None:
         in_use = [rollout.old, rollout.new] if rollout.is_back else [rollout.new, rollout.old]
     candidates = (*(release_of(state, app, number) for number in in_use), *reversed(releases_of(state, app)))
     return next((release for release in candidates if release is not None and release.name == name), None)
+
+
+def release_on_trial(state: State, app: str) -> Release | None:
+    """The release that an app runs or is deploying, if it has untested services. A rollback tests nothing."""
+    deployment = state.deployments.get(app)
+    rollout = deployment.rollout if deployment is not None else None
+    if deployment is None or (rollout is not None and rollout.is_back):
+        return None
+    release = release_of(state, app, deployment.current if rollout is None else rollout.new)
+    return release if trials_of(release) else None
+
+
+def untested_units(state: State, app: str) -> list[str]:
+    """The services of an app's current release whose first run is still to come or in progress, by short name."""
+    deployment = state.deployments.get(app)
+    trials = trials_of(release_of(state, app, deployment.current)) if deployment is not None else {}
+    return sorted(without_app(name) for name, trial in trials.items() if not trial.failure)
 
 
 def trials_of(release: Release | None) -> Mapping[str, Trial]:

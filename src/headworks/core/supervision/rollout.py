@@ -222,7 +222,7 @@ def _trial_progress(state: State, other: Instance, spec: UnitSpec, applied: str,
             return None
         reason = _failed(other, failure) if failure else f"{other.name} {other.status.phrase}: {other.reason}"
         return Progress("stopped" if failure or other.status in FAILING else "pending", reason, other.name)
-    if run.smoke_ok is False:
+    if smoke_tests.has_failed(run):
         return Progress("stopped", f"{other.name} failed a smoke test: {run.smoke}", other.name)
     wait_s = restart.reset_after_s(spec.restart) if failure else _each_s(spec)
     progress = _uptime_progress([other], now, wait_s, from_ready=spec.app in state.deployments)

@@ -196,6 +196,12 @@ def _not_spawned(case: Situation) -> Verdict:
     return CheckAgain() if _run(case).pid is None else None
 
 
+def _is_lost(case: Situation) -> Verdict:
+    """Wait for the exit of a run that ended with the previous platform start. The outage is not its timeout."""
+    run = _run(case)
+    return CheckAgain() if run.is_over and run.platform_start != case.state.platform_start else None
+
+
 def _check_readiness(case: Situation) -> Verdict:
     """`alive` and `spawned` readiness depend only on time; the other kinds have a deadline."""
     run, ready = _run(case), case.spec.ready
@@ -450,6 +456,7 @@ _ALIVE: tuple[Rule, ...] = (
     _needs_standby,
     _stop_for_replacement,
     _replace_if_outdated,
+    _is_lost,
     _unhealthy,
     _check_readiness,
     _check_notified_state,

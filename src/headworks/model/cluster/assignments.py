@@ -35,6 +35,7 @@ from headworks.names import without_app
 EARLIER_MAX = 32  # assignments that a node may miss around a failover of the store
 BY = "the platform"  # the requester of changes that follow from an assignment
 LATER = "later"  # replaces the request ID in `NodeReport.cannot` if the node will retry
+UNPREPARED = "(release not prepared)"  # ends `Ended.pending` unless all its nodes are offline
 Units = Mapping[str, Here]  # the selected instances, by unit name within the app
 
 
@@ -181,7 +182,7 @@ class Ended(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True)
     text: str = ""
     nodes: int = 0  # that activated it
     has_place: bool = True
-    pending: str = ""  # the offline edge nodes; 0.1.0 rejects this field, but is never in a cluster with edge nodes
+    pending: str = ""  # the skipped edge nodes; 0.1.0 rejects this field, but is never in a cluster with edge nodes
 
 
 class ClusterApp(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -207,6 +208,8 @@ class AppAssignment(Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     `request` activated the release. With `is_new`, no node has verified it yet, so it is activated in waves, with smoke
     tests. `leaving` records, for the next leader, the instances that are moving to another node. `came_held`,
     `came_stopped` and `came_started` list those that were held, stopped or started on their previous node.
+    `came_untested` lists the units that have not passed this release's smoke tests there. It is set only if every node
+    that reads it `has_trials`.
     """
 
     release: int
@@ -219,6 +222,7 @@ class AppAssignment(Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     came_held: tuple[str, ...] = ()
     came_stopped: tuple[str, ...] = ()
     came_started: tuple[str, ...] = ()
+    came_untested: tuple[str, ...] = ()
 
     def instances(self) -> list[str]:
         """The instance names: `api.2`, or `db` for an unnumbered unit."""
@@ -245,6 +249,14 @@ class NodeAssignment(Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
         return msgspec.structs.replace(self, earlier=(*before.earlier, before.mark(revision))[-EARLIER_MAX:])
 
 
+class LateFailure(Struct, frozen=True):
+    """A unit whose first run failed after the deployment of a release had ended."""
+
+    release: int
+    unit: str
+    reason: str
+
+
 class AppReport(Struct, frozen=True, omit_defaults=True):
     """The actual state of an app on one node. Instances are named as in `AppAssignment.instances`.
 
@@ -259,6 +271,8 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     * `unready`, `starting`: during a rollback, why each service is not ready, and those on their first attempt.
     * `warning`: that of the current release (`Release.warning`).
     * `only_warns`: the upgrade waits only for a check that cannot fail it.
+    * `untested`: the units that have yet to pass the smoke tests of `release`, and `failing` those that have failed.
+    * `late_failure`: asks the leader to roll back the assigned release.
     """
 
     release: int = 0
@@ -277,6 +291,9 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     starting: tuple[str, ...] = ()
     warning: str = ""
     only_warns: bool = False
+    untested: tuple[str, ...] = ()
+    failing: tuple[str, ...] = ()
+    late_failure: LateFailure | None = None
 
     def stopped_at(self, now: float) -> tuple[str, ...]:
         """The instances that are still stopped. The last report of a lost node may be days old."""
@@ -294,6 +311,7 @@ class NodeReport(Struct, frozen=True, omit_defaults=True):
     * `ending`: instances that are no longer assigned but have not exited yet.
     * `own`: during a drain, the number of its services outside any assignment.
     * `stuck_with`: while its store is not writable, the units whose leases it keeps.
+    * `has_trials`: it tests first runs after a deployment, unlike versions up to 0.5.0.
     """
 
     share: int = 0
@@ -308,6 +326,7 @@ class NodeReport(Struct, frozen=True, omit_defaults=True):
     own: int = 0
     stuck_with: frozenset[str] | None = None
     capabilities: tuple[str, ...] = ()  # version 0.1.0 reports none
+    has_trials: bool = False
 
 
 class FetchTask(Struct, frozen=True):

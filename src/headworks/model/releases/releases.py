@@ -9,6 +9,7 @@ number; its name labels the directory. An app is either deployed or declared in 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Literal
 
 import msgspec
@@ -22,13 +23,15 @@ OF_FILES = "main"  # the app of platform.yaml: its releases are the configuratio
 OF_PLATFORM = "headworks"  # the platform itself: its releases are the versions that `hw self-update` has installed
 FROM_CHECKOUT = " (commit "  # in the `source` of a release that was uploaded from a Git checkout
 ASKED_BACK, CANCELLED = "asked by ", "cancelled by "  # prefixes of the reason for a rollback that an operator ordered
+NAMED_MAX = 10  # units listed in a message
 Outcome = Literal["", "released", "rolled back"]
 
 
 class Trial(msgspec.Struct, frozen=True, omit_defaults=True):
     """A service that has yet to pass the smoke tests of a release (`core/releases/trials.py`)."""
 
-    fallback: int = 0  # the last release in which it was verified; 0: a failure only raises an alert
+    fallback: int = 0  # the release that a failure restores; 0 if this node has none
+    only_alerts: bool = False  # a failure rolls back neither this node nor its cluster
     started_at: float | None = None  # steady; when its first run began, unless it has been stopped since
     failure: str = ""  # of a run after the deployment
 
@@ -90,6 +93,7 @@ class Rollout(msgspec.Struct, frozen=True):
     paused: str = ""  # by whom, or why
     drained_s: float = 0.0  # `spent_s` when the last replaced run of this wave ended; the deadline counts from then
     sources: SourceCheck | msgspec.UnsetType = msgspec.UNSET  # unless no source delivered readings before
+    reboots: int = 0  # platform starts during this wave
 
     @property
     def awaited_warning(self) -> str:
@@ -122,6 +126,18 @@ def is_release_task(unit: UnitSpec) -> bool:
 def release_id(app: str, number: int) -> str:
     """The key of a release in `State.releases`."""
     return f"{app}/{number}"
+
+
+def rollout_name(app: str) -> str:
+    """The name that stands for an app's upgrade and trials in `Draft.touched` and the timers."""
+    return f"+{app}"
+
+
+def untested_note(app: str, release: str, units: Sequence[str]) -> str:
+    """Describe a release with untested services. Their names lack the app, so all nodes give the same text."""
+    named = ", ".join(units[:NAMED_MAX]) + (f" and {len(units) - NAMED_MAX} more" if units[NAMED_MAX:] else "")
+    start = "their next start" if len(units) > 1 else "its next start"
+    return f"{app} {release} is not tested yet: the smoke tests of {named} run at {start}"
 
 
 def source_label(source: str) -> str:

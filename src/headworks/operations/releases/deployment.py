@@ -271,6 +271,8 @@ def _activate(
     for app in retry_unavailable(client, partial(client.fetch, Apps, "GET", "/v1/apps"))["apps"]:
         if app["name"] == prepared.release.app and app.get("nodes"):
             summary["pending"] = [name for name, node in app["nodes"].items() if node["number"] != app["number"]]
+        if app["name"] == prepared.release.app and app.get("untested"):
+            summary["untested"] = app["untested"]
     return {"schema": "hw.deploy/1", **summary, "exit_code": code}
 
 

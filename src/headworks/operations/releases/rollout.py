@@ -20,6 +20,7 @@ from headworks.config.known_secrets import load_redactor
 from headworks.errors import Error
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import one_line
+from headworks.model.releases.releases import untested_note
 from headworks.names import short, short_names, without_app
 from headworks.operations.listener import Listener, print_output_of
 
@@ -107,6 +108,8 @@ def _report_problems(listener: Listener, client: Client, app: str) -> int:
         return Exit.OK
     for warning in details.get("warnings", ()):
         listener.step(f"warning: {one_line(short_names(warning))}", "yellow")
+    if untested := details.get("untested"):
+        listener.step(untested_note(app, details["release"] or "", untested), "yellow")
     placed = details.get("instances", {})
     missing = {name: reason for name, reason in details.get("reasons", {}).items() if name not in placed}
     for name, reason in missing.items():

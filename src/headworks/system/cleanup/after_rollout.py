@@ -56,6 +56,7 @@ class AfterRollout:
     def _faults(self, state: State, apps: list[str]) -> Iterator[Condition]:
         cluster, now = self._nodes.apps, self._controller.now().wall
         yield from release_alerts.paused_faults(state)
+        yield from release_alerts.first_run_faults(state)
         for app in apps:
             if cluster is None or not (cluster.has(app) or cluster.had(app)):
                 yield from release_alerts.local_faults(state, app, now)

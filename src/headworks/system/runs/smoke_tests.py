@@ -41,7 +41,8 @@ class SmokeTests:
     def on_commit(self, state: State, keys: set[str]) -> None:
         """Start and cancel tests to match a commit."""
         names = names_in(keys, "processes")
-        if any(deployment.rollout is not None for deployment in state.deployments.values()):
+        has_rollout = any(deployment.rollout is not None for deployment in state.deployments.values())
+        if has_rollout or names_in(keys, "upgrade", "releases"):
             self._reconcile(state, names if len(names) == len(keys) else state.instances)
         else:
             self._reconcile(state, [*names, *self._running])

@@ -45,6 +45,7 @@ class AppShape(msgspec.Struct, frozen=True):
     why one is unplaced or cannot move. `nodes` is the actual state that each node reports, `missing` explains why a
     desired instance is not running, and `stale` why this node's view may be outdated. `warnings` lists the
     sources that lost their readings, and the units that lacked a secret, when the current release was deployed.
+    `untested` lists the services whose smoke tests have yet to run, because they have not started since.
     """
 
     name: str
@@ -64,6 +65,7 @@ class AppShape(msgspec.Struct, frozen=True):
     addresses: list[str] = []  # URLs from `proxy:` and `publish:`, of the units configured on this node
     urls: dict[str, list[str]] = {}  # the same by service, the main URL first
     traffic: dict[str, Traffic] = {}  # by service with `proxy:` on this node
+    untested: list[str] = []
 
 
 class CandidateShape(msgspec.Struct, frozen=True):

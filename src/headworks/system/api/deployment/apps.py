@@ -28,13 +28,14 @@ from headworks.core.releases.deployed_apps import (
 from headworks.core.releases.release_history import local_history
 from headworks.core.releases.upgrade_waves import waves
 from headworks.core.releases.upgrades import name_of
+from headworks.core.releases.verdicts import untested_units
 from headworks.errors import Conflict, NotFound, Refused
 from headworks.host import platform_versions
 from headworks.host.releases.defects import check_usable
 from headworks.host.releases.folders import AppFolder
 from headworks.model.events import Event, SourcesChecked, UpgradeControlled, UpgradeRequested
 from headworks.model.releases.installations import Installation
-from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, Deployment, Release, SourceCheck
+from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, Deployment, Release, SourceCheck, untested_note
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import Now, Request, State
 from headworks.model.supervision.routes import public_urls
@@ -111,6 +112,7 @@ def _app_shape(state: State, name: str, units: int, now: Now) -> AppShape:
         upgrade_of(state, deployment, now),
         f"{failed.name}: {failed.reason}" if failed is not None else "",
         warnings=[current.warning] if current is not None and current.warning else [],
+        untested=untested_units(state, name),
     )
 
 
@@ -124,7 +126,7 @@ def upgrade_of(state: State, deployment: Deployment, now: Now) -> UpgradeShape |
     return UpgradeShape(
         name_of(state, app, rollout.old),
         name_of(state, app, rollout.new),
-        rollout.wave + 1,
+        min(rollout.wave + 1, len(order)),
         len(order),
         sorted(rollout.units),
         rollout.is_back,
@@ -440,6 +442,11 @@ async def upgrade_notes(context: ApiContext, snapshot: Snapshot) -> list[str]:
     return [*([version_note] if version_note else []), *local_notes, *cluster_apps.notes(context)]
 
 
+def untested_services(state: State) -> list[str]:
+    """The full names of this node's services that have yet to run the smoke tests of their release."""
+    return [f"{app}/{unit}" for app in sorted(state.deployments) for unit in untested_units(state, app)]
+
+
 def _notes(state: State, now: Now, but: Collection[str]) -> list[str]:
     notes = []
     for name in sorted(state.deployments.keys() - set(but)):
@@ -452,6 +459,8 @@ def _notes(state: State, now: Now, but: Collection[str]) -> list[str]:
             notes.append(f"deploying {name} {upgrade.to}, step {upgrade.wave} of {upgrade.waves}")
         elif app.rolled_back:
             notes.append(f"rolled back {name} to {app.release} from {app.rolled_back}")
+        if upgrade is None and app.untested:
+            notes.append(untested_note(name, app.release or "", app.untested))
     applied = applied_before(state)
     if len(applied) > 1 and applied[-2].outcome == "rolled back":
         notes.append(f"platform.yaml was rolled back {applied[-2].reason}; reapply it with `hw up DIRECTORY --again`")

@@ -14,15 +14,17 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from headworks.config.known_secrets import load_redactor
+from headworks.core.cluster import convergence
 from headworks.core.cluster.apply_assignment import full_release
 from headworks.core.cluster.convergence import NodeRelease, missing_instances, node_releases
+from headworks.core.releases import verdicts
 from headworks.core.releases.deployed_apps import release_of
 from headworks.core.releases.release_history import cluster_history
 from headworks.errors import Conflict, NotFound, Unavailable
 from headworks.model.changes import SettingChange
 from headworks.model.cluster.assignments import ClusterApp, Ended, NodeAssignment
 from headworks.model.cluster.placement import STAYS
-from headworks.model.releases.releases import Release
+from headworks.model.releases.releases import Release, untested_note
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.app_shapes import (
     AppShape,
@@ -200,8 +202,17 @@ async def describe_apps(context: ApiContext) -> dict[str, AppShape]:
             nodes=_node_releases(cluster, name),
             missing=_missing_reasons(cluster, name),
             warnings=_warnings(cluster, name, app.current),
+            untested=_untested(context, cluster, name),
         )
     return shapes
+
+
+def _untested(context: ApiContext, apps: ClusterApps, app: str) -> list[str]:
+    """An edge node has no reports of the others, and gives its own services."""
+    cluster = apps.status.cluster()
+    if cluster is not None and app in cluster.apps:
+        return convergence.untested_units(cluster, app)
+    return verdicts.untested_units(context.controller.state, app)
 
 
 def _node_releases(apps: ClusterApps, app: str) -> dict[str, NodeRelease]:
@@ -267,6 +278,8 @@ def notes(context: ApiContext) -> Iterator[str]:
         elif last is not None and last.reason and last.tried in by_number and app.current in by_number:
             rolled_back = f"rolled back {name} to {by_number[app.current].name}"
             yield f"{rolled_back} from {by_number[last.tried].name}: {last.reason}"
+        if upgrade is None and (untested := _untested(context, cluster, name)):
+            yield untested_note(name, _name(cluster, name), untested)
         yield from (f"{name}/{instance}: {reason}" for instance, reason in list(app.reasons.items())[:REASONS_MAX])
 
 
@@ -296,7 +309,7 @@ def _upgrade(apps: ClusterApps, name: str, app: ClusterApp) -> UpgradeShape | No
         return None
     by_number, desired = apps.registry.releases[name], apps.registry.wanted.get(name)
     old, new = (by_number[number].name if number in by_number else "" for number in (rollout.old, rollout.new))
-    queued = by_number.get(desired.release) if desired is not None and desired.request != rollout.request else None
+    queued = by_number.get(desired.release) if desired is not None and desired.request != app.taken else None
     return UpgradeShape(
         old, new, len(rollout.reached), len(apps.nodes()), [], rollout.is_back, rollout.reason, rollout.paused,
         rollout.waits, rollout.request, queued.name if queued is not None else "", list(rollout.reached),

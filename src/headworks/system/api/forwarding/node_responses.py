@@ -17,6 +17,7 @@ from starlette.responses import Response
 from headworks.foundation.http_server import json_response
 from headworks.names import app_of, on_node
 from headworks.system.api.context import ApiContext
+from headworks.system.api.deployment import cluster_apps
 
 # fields with the name of a unit, an instance or a run
 NAME_FIELDS = {"run", "unit", "instance", "about", "output_of", "id"}
@@ -34,7 +35,8 @@ async def for_node(context: ApiContext, response: Any, status: int) -> Response:
     """Build the redacted and qualified response for another node."""
     assert context.nodes.identity is not None
     known, secrets, settings = context.controller.state.instances, context.secrets, hasattr(response, OF_FILES)
-    marks = Marks(context.nodes.identity.name, {app_of(name) for name in known})
+    cluster_notes = cluster_apps.notes(context) if hasattr(response, "upgrades") else ()
+    marks = Marks(context.nodes.identity.name, {app_of(name) for name in known}, cluster_notes)
 
     def prepared() -> Any:
         plain = msgspec.to_builtins(response)
@@ -47,10 +49,13 @@ async def for_node(context: ApiContext, response: Any, status: int) -> Response:
 
 
 class Marks:
-    """Appends this node's name to the names of its units. `apps` lists the node's apps."""
+    """Appends this node's name to the names of its units. `apps` lists the node's apps.
 
-    def __init__(self, node: str, apps: Iterable[str]) -> None:
-        self._node = node
+    Cluster-wide conditions and the texts in `cluster_notes` stay as they are, because their units may run anywhere.
+    """
+
+    def __init__(self, node: str, apps: Iterable[str], cluster_notes: Iterable[str] = ()) -> None:
+        self._node, self._cluster_notes = node, frozenset(cluster_notes)
         named = "|".join(map(re.escape, sorted(apps)))
         self._in_text = re.compile(
             rf"(?<![\w./@-])(?:{named})/[\w-]+(?:\.\d+)?(?:#\d+)?(?![\w/@-]|\.\w)" if named else r"(?!)", re.ASCII
@@ -63,11 +68,12 @@ class Marks:
                 return on_node(value, self._node) if field == "request" and value else value
             if field in NAME_FIELDS and _NAME.fullmatch(value):
                 return on_node(value, self._node)
-            return value if field in PROGRAM_FIELDS else self._in_text.sub(rf"\g<0>@{self._node}", value)
+            is_verbatim = field in PROGRAM_FIELDS or value in self._cluster_notes
+            return value if is_verbatim else self._in_text.sub(rf"\g<0>@{self._node}", value)
         if isinstance(value, list | tuple):
             return [self.marked(item, field) for item in value]
         if isinstance(value, dict) and field != OF_FILES:
-            if value.keys() >= DEVICE or field in DEVICE_FIELDS:
+            if value.keys() >= DEVICE or field in DEVICE_FIELDS or value.get("cluster_wide") is True:
                 return value
             if field in PROGRAM_FIELDS:
                 return {name: self.marked(item, name if name in NAME_FIELDS else field) for name, item in value.items()}

@@ -24,7 +24,7 @@ from headworks.model.scheduling.triggers import OnStart
 from headworks.model.state import Status
 from headworks.names import instance_of
 from headworks.system.api.context import ApiContext
-from headworks.system.api.deployment.apps import upgrade_notes
+from headworks.system.api.deployment.apps import untested_services, upgrade_notes
 from headworks.system.api.deployment.cluster_apps import without_node
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.logs.logs import run_output
@@ -92,6 +92,7 @@ class Platform(MergedResponse, frozen=True):
     conditions: list[Condition] = NONE  # every problem; the fields above that describe problems are views of it
     redundancy: Redundancy | None = None  # in the response of one cluster node
     fault_tolerance: FaultTolerance | None = None  # in the merged response of all nodes
+    untested: list[str] = NONE  # services that have yet to run the smoke tests of their release; not conditions
     schema: str = "hw.status/1"
 
     @classmethod
@@ -125,6 +126,7 @@ class Platform(MergedResponse, frozen=True):
                 msgspec.structs.replace(item, node=node) for node, answer in answers.items() for item in answer.offsite
             ],
             stopped=[name for response in answers.values() for name in response.stopped],
+            untested=[name for response in answers.values() for name in response.untested],
             skipped=sorted({name for response in answers.values() for name in response.skipped}),
             topics_trouble="\n".join(of_all_nodes(lambda response: response.topics_trouble.splitlines())),
             damages=[
@@ -175,6 +177,7 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         platform_start=state.platform_start,
         counts=counts(snapshot),
         stopped=stopped(snapshot),
+        untested=untested_services(state),
         without_node=without_node(context),
         store={
             "rev": status.rev,

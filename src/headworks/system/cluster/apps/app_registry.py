@@ -16,7 +16,7 @@ from typing import Any, Literal, NamedTuple
 from msgspec.structs import replace
 
 from headworks.errors import Conflict
-from headworks.model.cluster.assignments import ClusterApp, ClusterRelease, Ended, Hold, Wanted
+from headworks.model.cluster.assignments import UNPREPARED, ClusterApp, ClusterRelease, Ended, Hold, Wanted
 from headworks.model.cluster.edge_access import ReleaseAccess
 from headworks.model.state import Request
 from headworks.names import app_of
@@ -140,7 +140,9 @@ class AppRegistry:
             request = Request(id, "hold" if hold.held else "unhold", (), hold.by, hold.at)
         if end is None:
             return request
-        pending = f"; pending on {end.pending} (offline)" if end.pending else ""
+        pending = f"; pending on {end.pending}" if end.pending else ""
+        if pending and not pending.endswith(UNPREPARED):
+            pending += " (offline)"
         if end.text:
             return replace(
                 request, status="failed" if end.tried else "done", result=end.text + pending, ended_at=end.at

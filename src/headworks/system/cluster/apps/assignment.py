@@ -26,7 +26,9 @@ from headworks.core.cluster.own_assignment import (
     refusal,
     report_of,
     stopping_instances,
+    withdrawal,
 )
+from headworks.core.cluster.releases import is_rejected
 from headworks.core.releases.deployed_apps import release_of
 from headworks.errors import Conflict, Corrupt, Error, Refused
 from headworks.foundation import files
@@ -200,20 +202,37 @@ class OwnAssignment:
             self._save_known(msgspec.structs.replace(self.known, leaving=tuple(set(self.known.leaving) - {app})))
             return True
         event = next_event(state, app, assignment, self._name, now)
+        request = assignment.request if assignment is not None else ""
+        is_refused = event is not None and bool(request) and self._problems.get(app, ("", ""))[0] == request
+        if assignment is not None and (is_refused or release_of(state, app, assignment.release) is None):
+            return await self._withdraw(app, assignment) and (is_refused or await self._hold(app, assignment))
         if event is None:
             return await self._hold(app, assignment)
-        request = assignment.request if assignment is not None else ""
-        if request and self._problems.get(app, ("", ""))[0] == request:
-            return True
+        if isinstance(event, UpgradeRequested) and app in state.deployments and app in self._registry.apps:
+            has_failed = is_rejected(self._registry.apps[app], state.deployments[app].current)
+            event = msgspec.structs.replace(event, rejects_current=has_failed)
         async with self._controller.applying:
             try:
                 await asyncio.to_thread(self._check, event)
             except (Refused, Conflict) as error:
                 log(error.message)
                 self._problems[app] = (request, str(error))
+                if request:
+                    self._wake.set()  # instances may have to be withdrawn
                 return True
             await self._controller.ask(event, lambda state: _is_committed(state, event), COMMIT_S)
         self._problems.pop(app, None)
+        self._wake.set()
+        return False
+
+    async def _withdraw(self, app: str, assignment: AppAssignment) -> bool:
+        """Stop the instances that have moved, although this node cannot start the release. True if there are none."""
+        release = self._registry.releases.get(app, {}).get(assignment.release)
+        event = withdrawal(self._controller.state, app, assignment, release.units) if release is not None else None
+        if event is None:
+            return True
+        async with self._controller.applying:
+            await self._controller.ask(event, lambda state: _is_committed(state, event), COMMIT_S)
         self._wake.set()
         return False
 
@@ -272,6 +291,7 @@ class OwnAssignment:
             self._boot.ends_runs, self._ending,
             count_local_services(state, self.known) if self.known.share.draining else 0,
             stuck_with=self.stuck_with(), capabilities=tuple(sorted(self._fetch.capabilities.available)),
+            has_trials=True,
         )  # fmt: skip
         history = self._mirror.history, self._members.takeovers
         if (report, history) != (self._reported, self._reported_to):  # a new history may lack the last report
