@@ -43,6 +43,7 @@ class ModelNode:
     since: dict[tuple[str, int], int] = field(default_factory=dict)  # instances, with the step in which they started
     share: int = 0  # revision
     has: set[int] = field(default_factory=set)
+    delayed: dict[int, str] = field(default_factory=dict)  # as in `ModelCluster`, for this node only
 
     def instances(self) -> set[tuple[str, int]]:
         return {(name, number) for name, here in self.runs.items() for number in ((0,) if here is None else here)}
@@ -110,7 +111,7 @@ class ModelCluster:
         app = AppReport(node.release, "upgrading" if node.busy else "runs", node.tried, node.failed, coming)
         request = self.cluster.wanted.get("a")
         cannot = {"a": dict.fromkeys(self.unbuildable, (request.request if request else "", "cannot build it"))}
-        cannot["a"] |= {number: (LATER, reason) for number, reason in self.delayed.items()}
+        cannot["a"] |= {number: (LATER, reason) for number, reason in (self.delayed | node.delayed).items()}
         return NodeReport(node.share, {"a": app}, {"a": tuple(sorted(node.has))}, cannot)
 
     def work(self, name: str) -> None:
@@ -118,7 +119,7 @@ class ModelCluster:
         node, share = self.nodes[name], self.cluster.shares.get(name, NodeAssignment()).apps.get("a")
         known = self.cluster.releases.get("a", {})
         node.has |= {number for number, release in known.items() if not release.alone or name == release.home}
-        node.has -= self.unbuildable | self.delayed.keys()
+        node.has -= self.unbuildable | self.delayed.keys() | node.delayed.keys()
         if node.busy is not None:
             self._upgrade(node, *node.busy)
             return

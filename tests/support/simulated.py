@@ -23,12 +23,17 @@ from headworks.core.turn import Turn
 from headworks.model import actions as a
 from headworks.model import codec
 from headworks.model import events as e
+from headworks.model.specs import Probe
 from headworks.model.state import Exit, Now, Run, State
 from headworks.system.loop.loop import run
 
 
 class BrainDeath(BaseException):
     """kill -9 of the system process."""
+
+
+class PowerCut(BrainDeath):
+    """The machine loses power."""
 
 
 class TheEnd(BaseException):
@@ -86,6 +91,14 @@ class Machine:
     runs: dict[str, Run] = field(default_factory=dict)  # the decision for each started run
     broken: dict[str, float] = field(default_factory=dict)  # failing digests, and the seconds until they fail
     smoke_fails: set[str] = field(default_factory=set)  # digests that fail smoke tests
+    failing_tests: tuple[Probe, ...] = ()  # smoke tests that every run fails
+    passed: list[tuple[str, tuple[Probe, ...]]] = field(
+        default_factory=list
+    )  # digests, with the tests that they passed
+    ready_after_s: float | None = None  # when processes report readiness
+    commits: int = 0  # that changed the store
+    cut_after_commit: int = 0  # the power fails after this one, for `off_s`
+    on_commit: Callable[[State], None] = lambda state: None
     armed: dict[tuple[str, int], float] = field(default_factory=dict)  # by unit and trigger: when it was armed
     applied: set[str] = field(default_factory=set)  # digests of all configurations that were ever on record
     changes: dict[str, int] = field(default_factory=dict)  # entries of the store that are watched, with their revisions
@@ -119,6 +132,8 @@ class Machine:
             self.mail = [self.seen(), *(e.EntryChanged(key, revision) for key, revision in self.changes.items())]
             try:
                 _drive(run(SimulatedIO(self, state), state))
+            except PowerCut:
+                self._power_returns()
             except BrainDeath:
                 self.deaths += 1
             except TheEnd:
@@ -152,11 +167,17 @@ class Machine:
         self.remembered[run_id] = process
         behaviour = self.behaviours[instance.split(".", maxsplit=1)[0]]
         self.plan(self.t + 0.002, "tell", e.RunStarted(run_id, 100, self.t))
+        if self.ready_after_s is not None:
+            self.plan(self.t + self.ready_after_s, "call", lambda _: self._report_ready(process))
         lasts_s, code = behaviour.lasts_s(self.random), behaviour.exit_code(self.random)
         if self.broken and (fails_after_s := self.broken.get(self.runs[run_id].digest)) is not None:
             lasts_s, code = fails_after_s, 1
         if self.t + lasts_s < self.until:
             self.plan(self.t + max(lasts_s, 0.003), "exit", (process, Exit(code=code)))
+
+    def _report_ready(self, process: Process) -> None:
+        if process.ended_at is None:
+            self.mail.append(e.RunReady(process.run))
 
     def end(self, run_id: str, signal: str | None) -> None:
         """Boot's stop. None uses the signal given at spawn."""
@@ -193,6 +214,16 @@ class Machine:
         self.remembered = {}
         self.platform_start += 1
 
+    def _power_returns(self) -> None:
+        """The new boot lists the interrupted runs as ended, and reports their unknown exits after that list."""
+        for process in self.remembered.values():
+            if process.ended_at is None:
+                process.ended_at, process.exit = self.t, Exit(known=False)
+        self.queue = [entry for entry in self.queue if entry[2] != "tell"]
+        heapq.heapify(self.queue)
+        self.t += self.off_s
+        self.platform_start += 1
+
     def step(self) -> None:
         """Run the next scheduled action."""
         at, _, action, value = heapq.heappop(self.queue)
@@ -223,7 +254,7 @@ class SimulatedIO:
         self.machine = machine
         self.state = state  # as it was committed last
         self.done: set[str] = set()
-        self.tested: set[str] = set()  # runs whose smoke tests have begun
+        self.tested: list[tuple[str, tuple[Probe, ...]]] = []  # runs whose smoke tests have begun
 
     def _may_die(self) -> None:
         machine = self.machine
@@ -263,6 +294,11 @@ class SimulatedIO:
         if turn.state.spec is not None:
             self.machine.applied.add(turn.state.spec.digest)
         self.machine.notes += turn.events  # the outbox reaches the journals after any crash
+        if turn.writes:
+            self.machine.commits += 1
+            self.machine.on_commit(turn.state)
+            if self.machine.commits == self.machine.cut_after_commit:
+                raise PowerCut
         self._may_die()
 
     def publish(self, turn: Turn) -> None:
@@ -300,10 +336,15 @@ class SimulatedIO:
         """Complete the due smoke tests, as `system/runs/smoke_tests.py` does."""
         for instance in state.instances.values() if state.deployments else ():
             run = instance.run
-            if run is not None and run.id not in self.tested and smoke_tests.due(state, instance):
-                self.tested.add(run.id)
-                ok = run.digest not in self.machine.smoke_fails
-                self.machine.plan(self.machine.t + 0.3, "tell", e.SmokeTested(run.id, ok, "HTTP 500" * (not ok)))
+            if run is None or not (tests := smoke_tests.due(state, instance)) or (run.id, tests) in self.tested:
+                continue
+            self.tested.append((run.id, tests))
+            machine, process = self.machine, self.machine.remembered.get(run.id)
+            is_alive = process is not None and process.ended_at is None
+            ok = is_alive and run.digest not in machine.smoke_fails and tests != machine.failing_tests
+            if ok:
+                machine.passed.append((run.digest, tests))
+            machine.plan(machine.t + 0.3, "tell", e.SmokeTested(run.id, ok, "HTTP 500" * (not ok)))
 
 
 def _unit(key: str) -> str:

@@ -71,7 +71,7 @@ def owner(state: State, run_id: str) -> tuple[Instance, Run] | None:
 def _boot_seen(draft: Draft, event: e.BootSeen, now: Now) -> None:
     """Reconcile with boot's authoritative process list: end lost runs, stop unknown ones and check everything."""
     draft.shutting_down = False
-    upgrades.platform_seen(draft, now, is_new_start=event.platform_start != draft.platform_start)
+    upgrades.platform_seen(draft, event, now)
     if event.platform_start != draft.platform_start:
         draft.platform_start = event.platform_start
         draft.writes.add(PLATFORM_KEY)

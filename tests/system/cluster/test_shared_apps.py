@@ -104,6 +104,8 @@ def test_a_release_that_fails_on_one_node_is_rolled_back_everywhere(nodes: list[
     done = deploy(nodes[0], "1.2", f": newer; {SLEEPS}", f"test $HEADWORKS_HOME != {nodes[1].home}")
     assert done.code == 6 and f"rolled back shop to {before} from 1.2: edge: " in done.err and "smoke test" in done.err
     assert [running(machine).keys() for machine in nodes] == [{"api.2", "db"}, {"api.1"}]
+    notes = nodes[1].hw("status", "--json").json["upgrades"]
+    assert len(notes) == 1 and "@" not in notes[0]
 
 
 def test_a_release_that_no_node_can_run_leaves_the_running_one_alone(nodes: list[Site]) -> None:

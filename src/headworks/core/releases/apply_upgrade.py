@@ -59,11 +59,13 @@ def enter_wave(draft: Draft, decision: a.EnterWave, now: Now) -> None:
         spent_s=0.0,
         drained_s=0.0,
         counted_at=now.steady,
-        reboots=0,
+        outages=0,
     )
     before = draft.spec.units if draft.spec is not None else {}
     use_release(draft, decision.app, now)
-    if not rollout.is_back:
+    if rollout.is_back:
+        trials.stop_rejected_runs(draft, decision.app, rollout, now)
+    else:
         trials.begin_wave(draft, decision.app, rollout)
         start_tasks(draft, rollout, now)
     trials.tests_changed(draft, before, trials_of(release_on_trial(draft, decision.app)))

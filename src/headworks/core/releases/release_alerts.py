@@ -73,9 +73,9 @@ def first_run_faults(state: State) -> Iterator[Condition]:
             continue
         for unit, trial in trials_of(release).items():
             if trial.failure:
-                text = f"{app} {release.name} failed after its deployment and was not rolled back: {trial.failure}"
+                text = f"{app} {release.name} failed after its deployment and is still current: {trial.failure}"
                 fix = f"deploy a corrected release, run `hw rollback {app}`, or test it again with `hw restart {unit}`"
-                yield Condition(f"first-run:{unit}", text, fix, f"hw why {unit}", (unit,), final=True)
+                yield Condition(f"first-run:{unit}", text, fix, f"hw why {unit}", (unit,), final=trial.only_alerts)
 
 
 def _faults(app: str, result: _Result, *, cluster_wide: bool = False) -> Iterator[Condition]:

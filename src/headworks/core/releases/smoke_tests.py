@@ -38,7 +38,7 @@ def due(state: State, instance: Instance) -> tuple[Probe, ...]:
 
 def awaits_result(state: State, run: Run) -> bool:
     """Whether a run has no result, and a test could give one. A process that is ending would fail any test."""
-    is_ending = run.stop_at is not None or state.shutting_down or run.platform_start != state.platform_start
+    is_ending = run.stop_at is not None or run.is_over or state.shutting_down
     return not is_ending and (run.smoke_ok is None or run.retest == "due")
 
 

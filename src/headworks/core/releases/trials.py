@@ -18,11 +18,20 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from headworks.core.draft import Draft, instances_of, put_deployment, put_instance, put_release, record_event
+from headworks.core.draft import (
+    Draft,
+    instances_of,
+    is_running,
+    put_deployment,
+    put_instance,
+    put_release,
+    record_event,
+)
 from headworks.core.releases import release_history, smoke_tests, upgrade_gate
 from headworks.core.releases.deployed_apps import release_of, units_of
-from headworks.core.releases.upgrade_waves import Units, sequences, smoke_of, waves
+from headworks.core.releases.upgrade_waves import Units, restarts, sequences, smoke_of, waves
 from headworks.core.releases.verdicts import release_on_trial, trials_of
+from headworks.core.supervision.operator_requests import stop
 from headworks.model.actions import UpdateTrial
 from headworks.model.cluster.assignments import BY
 from headworks.model.digests import run_digest
@@ -86,6 +95,19 @@ def tests_changed(draft: Draft, before: Units, trials: Collection[str]) -> None:
                 put_instance(draft, instance, run=smoke_tests.without_result(instance.run, is_due=name in trials))
 
 
+def stop_rejected_runs(draft: Draft, app: str, rollout: Rollout, now: Now) -> None:
+    """Replace the untested runs of a rejected release in services that a rollback would not restart."""
+    release = release_of(draft, app, rollout.new)
+    if release is None or release.restored is msgspec.UNSET:
+        return
+    for name in trials_of(release):
+        if (unit := draft.unit(name)) is None or restarts(unit):
+            continue
+        for instance in filter(is_running, list(instances_of(draft, name))):
+            if instance.run and instance.run.version == release.name and not _runs_release(draft, instance):
+                stop(draft, instance, f"switch to release {unit.version}", now)
+
+
 def expire_fallbacks(draft: Draft, app: str) -> None:
     """Give up the fallbacks that exceed `keep:`. All others are protected from pruning."""
     history = release_history.local_history(draft, app)
@@ -99,7 +121,7 @@ def expire_fallbacks(draft: Draft, app: str) -> None:
 
 
 def restart_clocks(draft: Draft, app: str) -> None:
-    """Repeat the running trials of an app after a restart of the machine or a rollout."""
+    """Repeat the running trials of an app after an outage or a rollout."""
     if (release := release_of(draft, app, draft.deployments[app].current)) is not None:
         put_trials(
             draft, release, {name: replace(trial, started_at=None) for name, trial in trials_of(release).items()}
@@ -147,7 +169,7 @@ def _advanced(
 
 def _runs_release(state: State, instance: Instance) -> bool:
     run = instance.run
-    if run is None or run.stop_at is not None or run.platform_start != state.platform_start:
+    if run is None or run.stop_at is not None or run.is_over:
         return False
     return run.digest == state.index.digests[instance.unit]
 

@@ -22,8 +22,8 @@ from headworks.core.releases.deployed_apps import units_of
 from headworks.core.releases.release_tasks import run_once, succeeded_in
 from headworks.core.releases.upgrade_waves import restarts, waves
 from headworks.core.releases.verdicts import release_on_trial, trials_of
+from headworks.core.supervision import restart, standby
 from headworks.core.supervision import rollout as instance_rollout
-from headworks.core.supervision import standby
 from headworks.core.supervision.renamed_units import running_predecessor
 from headworks.model.cluster.assignments import BY
 from headworks.model.releases.releases import Deployment, Rollout
@@ -335,8 +335,8 @@ def _service_gate(state: State, unit: UnitSpec, instance: Instance, rollout: Rol
     if instance.held or not instance.up or instance.status is Status.DONE or unit.awaits_secret:
         return PASSED
     reason = f"{name} {instance.status.phrase}: {instance.reason}"
-    if run is not None and run.platform_start != state.platform_start:
-        return Gate("pending", f"waiting for {name} to start again after the restart of the platform")
+    if run is not None and run.is_over:
+        return Gate("pending", f"waiting for {name} to start again")
     if name == unit.standby_name and standby.is_outdated(state, instance):
         return Gate("pending", reason)
     if instance.keeps:
@@ -348,7 +348,7 @@ def _service_gate(state: State, unit: UnitSpec, instance: Instance, rollout: Rol
         return PASSED  # it gets the release at its next start
     if instance.status is Status.FAILED:  # a failure of the previous release is followed by a new start
         is_stale = last is not None and last.digest != applied and not rollout.is_back
-        return Gate("pending" if is_stale else "failed", reason)
+        return Gate("pending" if is_stale or _restarts_after_outage(unit, last) else "failed", reason)
     is_healthy = instance.status in instance_rollout.HEALTHY
     started_at = now.steady - spent_s(rollout, now)
     end = last.exit if last is not None and last.digest == applied and _ended_since(state, last, started_at) else None
@@ -363,6 +363,11 @@ def _service_gate(state: State, unit: UnitSpec, instance: Instance, rollout: Rol
     if rollout.is_back:
         return PASSED
     return _tested(state, unit, instance, now, started_at)
+
+
+def _restarts_after_outage(unit: UnitSpec, last: Run | None) -> bool:
+    end = last.exit if last is not None else None
+    return end is not None and not end.known and restart.should_restart(unit.restart, end, ok=False)
 
 
 def _ended_since(state: State, run: Run, at: float) -> bool:

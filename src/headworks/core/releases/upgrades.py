@@ -14,7 +14,7 @@ A rollback runs no tasks, so the old release must be compatible with the result 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
@@ -31,10 +31,11 @@ from headworks.core.releases import smoke_tests, trials, upgrade_gate
 from headworks.core.releases.deployed_apps import release_of, units_of
 from headworks.core.releases.release_tasks import run_once
 from headworks.core.releases.upgrade_waves import changed_units, waves
-from headworks.core.releases.verdicts import trials_of
+from headworks.core.releases.verdicts import release_on_trial, trials_of
 from headworks.core.supervision import standby
 from headworks.model.actions import Decision, EndUpgrade, EnterWave, NoteProgress, PauseUpgrade, RollBack
 from headworks.model.events import (
+    BootSeen,
     ReleaseMarked,
     ReleasesRebuilt,
     SmokeTested,
@@ -56,7 +57,7 @@ from headworks.names import app_of, instance_of
 
 PROGRESS_INTERVAL_S = 10.0  # interval for storing a wave's elapsed time, in case of power loss
 DRAIN_STEP_S = 1.0  # the deadline restarts at most this often, since each restart is a write
-REBOOTS_MAX = 3  # that repeat a wave; then its deadline keeps counting, in case the release crashes the machine
+OUTAGES_MAX = 3  # that repeat a wave; then its deadline keeps counting, in case the release crashes the machine
 
 
 # --- events
@@ -271,17 +272,27 @@ def rebuilt(draft: Draft, event: ReleasesRebuilt, now: Now) -> None:
         )
 
 
-def platform_seen(draft: Draft, now: Now, *, is_new_start: bool) -> None:
-    """Continue all upgrades and trials. A new platform start repeats their step, because all services start again."""
+def platform_seen(draft: Draft, event: BootSeen, now: Now) -> None:
+    """Continue all upgrades and trials. An outage that has ended their processes repeats their step."""
+    is_new_start = event.platform_start != draft.platform_start
     for deployment in list(draft.deployments.values()):
-        if is_new_start:
-            trials.restart_clocks(draft, deployment.app)
-        if is_new_start and (rollout := deployment.rollout) is not None:
-            rollout = msgspec.structs.replace(rollout, counted_at=now.steady, reboots=rollout.reboots + 1)
-            if rollout.reboots <= REBOOTS_MAX:
+        app, rollout = deployment.app, deployment.rollout
+        draft.touched.add(rollout_name(app))
+        checked = rollout.units if rollout is not None else trials_of(release_on_trial(draft, app))
+        if not is_new_start and not _has_lost_run(draft, checked, event):
+            continue
+        trials.restart_clocks(draft, app)
+        if rollout is not None:
+            rollout = msgspec.structs.replace(rollout, counted_at=now.steady, outages=rollout.outages + 1)
+            if rollout.outages <= OUTAGES_MAX:
                 rollout = msgspec.structs.replace(rollout, spent_s=0.0, drained_s=0.0)
             put_deployment(draft, msgspec.structs.replace(deployment, rollout=rollout))
-        draft.touched.add(rollout_name(deployment.app))
+
+
+def _has_lost_run(state: State, units: Iterable[str], event: BootSeen) -> bool:
+    """Whether a process of these units has ended unobserved, as when all processes are killed without a reboot."""
+    runs = (instance.run for unit in units for instance in instances_of(state, unit))
+    return any(run is not None and run.pid is not None and run.id not in event.alive for run in runs)
 
 
 # --- decisions

@@ -197,9 +197,8 @@ def _not_spawned(case: Situation) -> Verdict:
 
 
 def _is_lost(case: Situation) -> Verdict:
-    """Wait for the exit of a run that ended with the previous platform start. The outage is not its timeout."""
-    run = _run(case)
-    return CheckAgain() if run.is_over and run.platform_start != case.state.platform_start else None
+    """Wait for the exit of a service that ended unobserved, as in a power cut. The outage is not its timeout."""
+    return CheckAgain() if case.spec.kind == "service" and _run(case).is_over else None
 
 
 def _check_readiness(case: Situation) -> Verdict:

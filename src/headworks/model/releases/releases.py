@@ -93,7 +93,7 @@ class Rollout(msgspec.Struct, frozen=True):
     paused: str = ""  # by whom, or why
     drained_s: float = 0.0  # `spent_s` when the last replaced run of this wave ended; the deadline counts from then
     sources: SourceCheck | msgspec.UnsetType = msgspec.UNSET  # unless no source delivered readings before
-    reboots: int = 0  # platform starts during this wave
+    outages: int = 0  # that interrupted this wave
 
     @property
     def awaited_warning(self) -> str:

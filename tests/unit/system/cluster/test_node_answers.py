@@ -35,3 +35,12 @@ def test_an_instance_without_a_node_has_a_reason() -> None:
     apps = {"shop": ClusterApp(reasons={"api.3": "edge-1 has 200 MB left"})}
     assert {unplaced_reason(apps, word) for word in ("shop/api.3", "api.3")} == {"edge-1 has 200 MB left"}
     assert unplaced_reason(apps, "api.2") == ""
+
+
+def test_reports_about_the_whole_cluster_are_not_attributed_to_the_responding_node() -> None:
+    note = "rolled back shop to 1 from 2: node1: shop/api.3 failed"
+    conditions = [{"text": note, "cluster_wide": True}, {"text": "shop/api.1 failed", "cluster_wide": False}]
+    response = {"upgrades": [note, "deploying main/web"], "conditions": conditions}
+    marked = Marks("edge-1", {"main", "shop"}, [note]).marked(response)
+    assert marked["upgrades"] == [note, "deploying main/web@edge-1"]
+    assert [condition["text"] for condition in marked["conditions"]] == [note, "shop/api.1@edge-1 failed"]
