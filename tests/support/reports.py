@@ -6,6 +6,7 @@ import math
 from collections import defaultdict
 from datetime import datetime
 from itertools import pairwise
+from operator import itemgetter
 from zoneinfo import ZoneInfo
 
 from headworks.historian.reports.running import ComputedReport, finished
@@ -186,7 +187,7 @@ def counter_steps(readings, resets, rollover, max_rate, hold_ms):
 
 
 def readings_by_key(rows, spec):
-    """Bad readings sort last within an instant."""
+    """`rows` are in the order of storage, which decides within an instant, except for a counter."""
     by_key, field = defaultdict(list), spec.expression
     for row in rows:
         if (value := row.get(field)) is not None:
@@ -195,7 +196,5 @@ def readings_by_key(rows, spec):
             )
         elif row.get("quality") == "bad":
             by_key[row["key"]].append((row["time"], math.nan))
-    return {
-        key: tuple(sorted(items, key=lambda item: (item[0], math.isnan(item[1]), item[1])))
-        for key, items in by_key.items()
-    }
+    order = (lambda item: (item[0], math.isnan(item[1]), item[1])) if spec.kind == "increase" else itemgetter(0)
+    return {key: tuple(sorted(items, key=order)) for key, items in by_key.items()}

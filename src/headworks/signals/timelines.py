@@ -3,10 +3,10 @@
 A reading is valid until the first of: the next reading, the end of its collection, its `Lifetime`, and a gap in the
 history. A device without recorded spans has no outages, so history from before them keeps its results.
 
-Spans are exact to about a minute, and a device's clock may be off, but a reading proves that its source was running.
-So each outage has a *cut*, and affects only the value that crosses it. For example, a source crashes at 10:00:50, with
-its last evidence from 10:00:00, and returns at 11:00. The cut is at 10:05. The readings up to 10:00:50 are valid
-until their successors, the last of them is not valid at all, and one from 10:30 has come in some other way.
+Spans are exact to about a minute, and a device's clock may be off. So an outage also affects the readings in its first
+minutes, up to its *cut*. For example, a source crashes at 10:00:50, with its last evidence from 10:00:00, and returns
+at 11:00. The cut is at 10:05. A change from 10:00:30 is not held, whereas one from 10:30 has been recovered or loaded,
+and counts. A sampled signal needs no evidence while its readings arrive on time.
 """
 
 from __future__ import annotations
@@ -98,9 +98,11 @@ class Timeline:
         """The kinds of the readings of a period."""
         return set(map(self.timing_at, [period.start, *_within(self._timing_starts_ms, period)]))
 
-    def cuts_within(self, period: range) -> list[int]:
-        """Between two readings that none of these times separates, only the `Lifetime` limits the validity."""
-        return sorted([*_within(self._cuts_ms, period), *_within(self._timing_starts_ms, period)])
+    def boundaries_within(self, period: range) -> list[tuple[int, int]]:
+        """Between two readings that none of these periods touches, only the `Lifetime` limits the validity."""
+        first, end = (bisect_left(self._cuts_ms, at) for at in (period.start, period.stop + EVIDENCE_MS))
+        of_outages = [(outage.start_ms, outage.cut_ms) for outage in self.outages[first:end]]
+        return [*of_outages, *((time_ms, time_ms) for time_ms in _within(self._timing_starts_ms, period))]
 
     def valid_parts(self, reading_ms: int, next_ms: int, lifetime: Lifetime) -> list[tuple[int, int]]:
         """The periods in which a good reading is valid, given the time of the next reading or `NEVER_MS`."""
@@ -113,7 +115,7 @@ class Timeline:
         parts = list[tuple[int, int]]()
         for number in range(bisect_right(self._cuts_ms, reading_ms), len(self.outages)):
             outage = self.outages[number]
-            if outage.start_ms >= end_ms or next_ms < outage.cut_ms:
+            if outage.start_ms >= end_ms:
                 break
             if outage.affects(lifetime):
                 parts.append((start_ms, outage.start_ms))
@@ -180,7 +182,7 @@ class Timelines:
         return self._timelines[membership, origin]
 
     def fingerprint(self, period: range) -> list[object]:
-        """Equal fingerprints mean equal cuts and timings within the period."""
+        """Equal fingerprints mean equal boundaries and timings within the period."""
         start_ms, end_ms = period.start - 2 * EVIDENCE_MS, period.stop + 2 * EVIDENCE_MS
         parts = list[object]()
         for source in self._sources:

@@ -1,4 +1,4 @@
-"""Every cell equals a naive reference, whatever the arrival order, the files, the cache and the requested range."""
+"""Every cell equals a naive reference, whatever the order of times, the files, the cache and the requested range."""
 
 from __future__ import annotations
 
@@ -60,8 +60,10 @@ def test_cells_equal_the_reference(history, monkeypatch, seed):
     report = report_of(*measures, per=chance.choice(["shift", "day", "2h"]))
     gap_ms = first_ms + chance.randrange(20 * DAY)
     options = {"gaps": [range(gap_ms, gap_ms + 9 * HOUR)], "cache": MemoryCache()}
-    for third in range(3):
-        history.archive(*chance.sample(rows[third::3], len(rows[third::3])))
+    files = [chance.sample(rows[third::3], len(rows[third::3])) for third in range(3)]
+    rows = [row for file in files for row in file]
+    for file in files:
+        history.archive(*file)
 
     def cells(spec=report, start_ms=first_ms, end_ms=first_ms + 45 * DAY):
         return cells_of(history, spec, start_ms, end_ms, **options)

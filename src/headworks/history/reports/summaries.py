@@ -160,10 +160,10 @@ class Summaries:
 
 
 class _Dividers(NamedTuple):
-    """A run ends before a longer gap, and before each of the `times_ms`."""
+    """A run ends before a longer gap, before each of the `periods`, and after each reading within them."""
 
     gap_ms_max: int
-    times_ms: Sequence[int]
+    periods: Sequence[tuple[int, int]]
 
 
 _DividersOf = Callable[[MeasureSpec, str], _Dividers]
@@ -172,8 +172,8 @@ _DividersOf = Callable[[MeasureSpec, str], _Dividers]
 def _dividers(day: range, edges: Sequence[int], measure: MeasureSpec, timeline: Timeline) -> _Dividers:
     gap_ms_max = min(run_gap_ms_max(measure, timing) for timing in timeline.timings_within(day))
     if measure.interval_s:  # a total belongs to the slot of its interval's centre
-        return _Dividers(gap_ms_max, [edge - centre_offset_ms(measure) for edge in edges])
-    return _Dividers(gap_ms_max, timeline.cuts_within(day))
+        return _Dividers(gap_ms_max, [(edge - centre_offset_ms(measure),) * 2 for edge in edges])
+    return _Dividers(gap_ms_max, timeline.boundaries_within(day))
 
 
 def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], slots: pa.Array, dividers: _DividersOf) -> Summary:
@@ -186,7 +186,7 @@ def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], slots: pa.Array,
     summary = Summary()
     for number, measure in enumerate(measures):
         readings = pa.table(common | {"value": rows[str(number)].combine_chunks()})
-        if instants.false_count:  # the order of arrival must not matter
+        if instants.false_count and measure.kind == "increase":  # otherwise the last to arrive is the current one
             order = [(name, "ascending") for name in ("instant", "value", UNCERTAIN)]
             order += [(LABELS, "ascending")] if LABELS in common else []
             readings = readings.append_column("instant", _numbered(instants)).sort_by(order)
@@ -256,12 +256,13 @@ def _is_divided(columns: dict[str, pa.Array], elapsed_ms: pa.Array, dividers: Ca
     by_key = list(map(dividers, columns["key"].take(firsts).to_pylist()))
     gaps_ms_max = pa.array([0, *(item.gap_ms_max for item in by_key)], pa.int64()).take(_numbered(is_first))
     is_divided = pc.greater(elapsed_ms, gaps_ms_max)
-    if not any(item.times_ms for item in by_key):
+    if not any(item.periods for item in by_key):
         return is_divided
     times_ms, marks = memoryview(times.buffers()[1]).cast("B").cast("q")[times.offset :], bytearray(len(times) + 1)
     for (start, end), item in zip(pairwise([*firsts.to_pylist(), len(times)]), by_key, strict=True):
-        for time_ms in item.times_ms:
-            marks[bisect_left(times_ms, time_ms, start, end)] = 1
+        for period in item.periods:
+            first, last = (bisect_left(times_ms, time_ms, start, end) for time_ms in period)
+            marks[first : last + 1] = b"\1" * (last + 1 - first)
     return pc.or_(
         is_divided, pa.Array.from_buffers(pa.int8(), len(times), [None, pa.py_buffer(marks)]).cast(pa.bool_())
     )

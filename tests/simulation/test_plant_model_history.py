@@ -1,0 +1,101 @@
+"""Reports on a simulated plant, compared with its truth. See `support/plant_model/plant.py`."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from headworks.model.history.reports import MeasureSpec
+from support.plant_model.history import Collector, cells_by_key, declares_interval, key_of, record_of
+from support.plant_model.plant import generate
+from support.sizes import seeds, size
+
+DURATION_S, HALFWAY_S, CELL_S = 1200, 780, 60
+OVERDUE_S = 23  # for a reading every 10 seconds
+BATCH = 56  # plants in one report
+SEEDS = seeds(size("PLANT_SEEDS", 560, gate=168))
+INFERRED = MeasureSpec("area", "integral", "value", 0.0, time_unit_s=1.0, follows_signal=True)
+
+
+@pytest.mark.parametrize("first", SEEDS[::BATCH])
+def test_totals_are_true_or_marked_and_do_not_change(first):
+    plants = [generate(seed, DURATION_S) for seed in range(first, min(first + BATCH, SEEDS.stop))]
+    collectors, edition = list(map(Collector, plants)), 1 + first // BATCH % 2
+
+    def report(until_s, measure):
+        sources = [source for collector in collectors for source in collector.run_until(until_s)]
+        records = [record_of(plant, item) for plant in plants for item in plant.records if item.stored_s <= until_s]
+        return cells_by_key(records, sources, [measure], until_s, edition)
+
+    earlier, final = report(HALFWAY_S, INFERRED), report(DURATION_S, INFERRED)
+    held_forever = report(DURATION_S, replace(INFERRED, follows_signal=False))
+    for plant in plants:
+        for device in plant.devices:
+            key = key_of(plant, device.key)
+            assert_true_or_marked(plant, device, final[key])
+            assert_covered_while_working(plant, device, final[key])
+            assert_unchanged(plant, earlier[key], final[key])
+            if not plant.source.interval_s:
+                assert_true_or_marked(plant, device, held_forever[key])
+
+
+def seconds_of(start_s):
+    return range(start_s, start_s + CELL_S)
+
+
+def is_undetectable(plant, device, start_s):
+    """Nothing shows that an MQTT device has died if it reports only changes, and a null beside other fields is skipped."""
+    source = plant.source
+    if source.protocol != "mqtt" or source.interval_s:
+        return False
+    hidden = [*device.dead, *(device.bad if "rssi" in device.invalid_fields else ())]
+    return any(
+        period.start_s < start_s + CELL_S and start_s < period.end_s + pending_s(plant, period) for period in hidden
+    )
+
+
+def pending_s(plant, period):
+    """How long the message at the end of a period waits for the platform."""
+    downtime = plant.downtime_at(period.end_s)
+    return downtime.period.end_s - period.end_s if downtime else 0
+
+
+def assert_true_or_marked(plant, device, cells):
+    """A sampled value may be wrong from each change until it is overdue."""
+    for start_s, cell in cells.items():
+        if cell["coverage"] < 1 or cell["notes"] or is_undetectable(plant, device, start_s):
+            continue
+        truth, error = sum(map(device.value_at, seconds_of(start_s))), 0.0
+        for time_s, value in device.steps if plant.source.interval_s else ():
+            if start_s - OVERDUE_S < time_s < start_s + CELL_S:
+                error += abs(value - device.value_at(time_s - 1)) * OVERDUE_S
+        assert cell["area"] == pytest.approx(truth, abs=error + 1e-6), (plant.seed, cell)
+        is_recovered = plant.source.has_device_time and (plant.source.is_persistent or plant.source.retains)
+        unmeasured_s = sum(
+            device.reading_at(time_s) is None or bool(plant.downtime_at(time_s) and not is_recovered)
+            for time_s in seconds_of(start_s)
+        )
+        assert unmeasured_s <= (OVERDUE_S if plant.source.interval_s else 0), (plant.seed, cell)
+
+
+def assert_covered_while_working(plant, device, cells):
+    """Marking everything would also satisfy the previous check."""
+    source = plant.source
+    has_known_kind = source.protocol != "mqtt" or source.interval_s or declares_interval(plant)
+    own = [item for item in plant.records if item.key == device.key]
+    for start_s in range(CELL_S, DURATION_S - CELL_S, CELL_S):
+        if not (earlier := [item for item in own if item.stored_s <= start_s]) or earlier[-1].is_retained:
+            continue
+        since = range(min(earlier[-1].measured_s, start_s - OVERDUE_S), start_s + 2 * CELL_S + OVERDUE_S)
+        if all(device.reading_at(time_s) is not None and not plant.downtime_at(time_s) for time_s in since):
+            assert cells[start_s]["coverage"] == 1, (plant.seed, cells[start_s])
+            assert not (has_known_kind and cells[start_s]["notes"]), (plant.seed, cells[start_s])
+
+
+def assert_unchanged(plant, earlier, final):
+    """A downtime may yet be filled by late data, or take the last minute's evidence with it."""
+    unsettled = (item.period.start_s for item in plant.downtimes if item.period.end_s > HALFWAY_S)
+    settled_s = min([HALFWAY_S, *unsettled]) - CELL_S - OVERDUE_S
+    for start_s, cell in earlier.items():
+        if start_s + CELL_S <= settled_s and "unknown" not in cell["notes"]:
+            assert cell == final[start_s], plant.seed
