@@ -94,6 +94,12 @@ class Timeline:
         has_ended = any(outage.end_ms == NEVER_MS and outage.start_ms < time_ms for outage in self.outages[-1:])
         return is_enrolled and not has_ended and self.timing_at(time_ms).kind != "sampled"
 
+    def is_presumed_from(self, time_ms: int) -> bool:
+        """Whether the news of a source that is still running end at this time."""
+        return any(
+            item.is_presumed and not item.follows_load and item.start_ms == time_ms for item in self.outages[-1:]
+        )
+
     def timings_within(self, period: range) -> set[Timing]:
         """The kinds of the readings of a period."""
         return set(map(self.timing_at, [period.start, *_within(self._timing_starts_ms, period)]))

@@ -54,7 +54,7 @@ export function alertRow(alert, { trend, isCompact, done }) {
   return h("article", { class: `alert ${alert.severity}${alert.taken_by || alert.silence || hasEnded ? " handled" : ""}`, "data-key": alert.about },
     h("div", { class: "what" }, problem ? unitHeading(problem, isCompact) : [h("h2", {}, h("a", { href: hasEnded ? episodeLink({ id: alert.episode }) : alertLink(alert.about) }, headline)), cause],
       h("p", { class: "meta" }, severityBadge(alert), facts.filter(Boolean).map((fact) => h("span", {}, fact))), handling(alert)),
-    reading?.field && h("div", { class: "now" }, currentValue(reading, trend), trend?.buckets && sparkline(trend.buckets, reading.threshold === null ? [] : [reading.threshold])),
+    reading?.field && h("div", { class: "now" }, currentValue(reading, trend), trend?.buckets && sparkline(trend.buckets, reading.threshold === null ? [] : [reading.threshold], trend.steps)),
     h("div", { class: "tools" }, alert.raised_at > 0 && acknowledge(alert, done), alert.silence ? endSilence(alert.silence, done) : !hasEnded && silence(alert, done)),
     details && h("div", { class: "details" }, details));
 }

@@ -42,10 +42,13 @@ export function withGaps(samples) {
   return points.flatMap((point, index) => (intervals[index] > GAP_INTERVALS * median ? [point, [point[0] + intervals[index] / 2, null]] : [point]));
 }
 
-/** A line through both extremes of each bucket, starting with the nearer one. Such points also carry the pair. */
-export function toPoints(buckets, interval_s) {
+/** A line through both extremes of each bucket, starting with the nearer one. Such points also carry the pair.
+ *  `steps` are the further points of a signal whose validity the server knows. Without them, gaps are guessed. */
+export function toPoints(buckets, interval_s, steps = null) {
   let previous = -Infinity;
-  return withGaps(buckets.map(([at, ...extremes]) => [at, extremes])).flatMap(([at, extremes]) => {
+  const samples = buckets.map(([at, ...extremes]) => [at, extremes]);
+  const known = steps && [...samples, ...steps.map(([at, value]) => [at, [value, value]])].sort(([a], [b]) => a - b);
+  return (known ?? withGaps(samples)).flatMap(([at, extremes]) => {
     const [low, high] = extremes ?? [null, null];
     const [first, second] = previous > (low + high) / 2 ? [high, low] : [low, high];
     previous = second;

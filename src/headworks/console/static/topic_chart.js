@@ -149,7 +149,7 @@ export class TopicChart {
     const scaleOf = (member) => (this.view.query.layout === "dual" && member !== group[0] ? "right" : "y");
     const { series: all, interval_s } = this.result;
     const names = [...new Set(all.map(({ name }) => name))];
-    const series = all.filter((line) => group.includes(line.field)).map(({ name, field: member, buckets }) => ({ points: toPoints(buckets, interval_s), scale: scaleOf(member),
+    const series = all.filter((line) => group.includes(line.field)).map(({ name, field: member, buckets, steps }) => ({ points: toPoints(buckets, interval_s, steps), scale: scaleOf(member),
       ...(isCombined ? { name: `${name} ${label(member)}${scaleOf(member) === "right" ? " (right)" : ""}`.trim() } : { name: name || field, colour: names.indexOf(name) }) }));
     if (!this.charts.has(field)) this.charts.set(field, new SeriesChart(this.view, ({ zoom, hidden }) => this.change({ zoom: zoom?.map((at) => at.toFixed(3)).join(), hide: join(hidden) })));
     const chart = Object.assign(this.charts.get(field), { interval_s, zoom: this.zoom(), hidden: new Set(split(this.view.query.hide)), bounds: all.length ? this.bounds(time) : null });

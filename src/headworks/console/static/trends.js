@@ -35,8 +35,8 @@ export async function loadTrend(view, topic, period_s, selection, isWanted = () 
 }
 
 /** A small line from the first bucket until now, with a dashed line for each limit. */
-export function sparkline(buckets, limits = []) {
-  const points = toPoints(buckets, 0);
+export function sparkline(buckets, limits = [], steps = null) {
+  const points = toPoints(buckets, 0, steps);
   const values = points.map(([, value]) => value).filter((value) => value !== null);
   if (!values.length) return null;
   const [low, high] = [Math.min(...values, ...limits), Math.max(...values, ...limits)];
@@ -58,7 +58,7 @@ export class TrendChart extends SeriesChart {
   show({ series, interval_s, warning = "" }, period_s, thresholds, options = {}) {
     const { spans = [], until = now() } = options;
     Object.assign(this, { interval_s, warning, thresholds, spans, bounds: [until - period_s, until] });
-    this.update(series.map(({ name, buckets, scale, interval_s: own_s }) => ({ name, scale, points: toPoints(buckets, own_s ?? interval_s) })));
+    this.update(series.map(({ name, buckets, steps, scale, interval_s: own_s }) => ({ name, scale, points: toPoints(buckets, own_s ?? interval_s, steps) })));
     return this.node;
   }
 

@@ -11,7 +11,9 @@ from __future__ import annotations
 import gc
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
@@ -25,13 +27,15 @@ from headworks.historian.charts.cache import ExtractCache
 from headworks.historian.charts.downsampling import Downsampler
 from headworks.historian.charts.extraction import Extract
 from headworks.historian.charts.report_jobs import ReportJobs
-from headworks.historian.charts.request import ChartRequest
+from headworks.historian.charts.request import RECORD_TIME, ChartRequest
 from headworks.historian.charts.topic_scan import TopicScanner
+from headworks.historian.collecting_sources import collecting_sources
 from headworks.history.archives import ParquetArchive, archive_of_topic, archive_stages
 from headworks.history.topic_chunks import offset_ranges
 from headworks.model.signals.device_values import parse_zone
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.topics.connection import connected
+from headworks.signals.timelines import Timeline, Timelines
 
 SLICE_S, ABANDONED_S = 1.0, 20.0
 SCANS_MAX = 8
@@ -95,22 +99,40 @@ class Charts:
 
     def _draw(self, request: ChartRequest, period: range, archive: ParquetArchive | None) -> Iterator[Response]:
         """A scan may be abandoned, so it holds no lock on the archive, and starts again if a file vanishes."""
+        end_ms = min(period.stop, request.visible.stop, round(time.time() * 1000))
+        timelines = self._timelines(request)
+        marking_keys = frozenset(timelines.null_marking_keys)
         for attempt in range(1, ATTEMPTS_MAX + 1):
             downsampler, warnings = Downsampler(request.visible), [archive.warning] if archive else []
             try:
-                for extract in self._extracts(request, period, archive, warnings):
+                for extract in self._extracts(request, period, archive, warnings, marking_keys):
                     downsampler.add(extract)
                     yield {"pending": downsampler.count}
                 break
             except FileNotFoundError:
                 if attempt == ATTEMPTS_MAX:
                     raise
-        yield downsampler.result() | {"warning": "; ".join(filter(None, warnings))}
+        result = downsampler.result(_timeline_of(request, timelines), end_ms)
+        yield result | {"warning": "; ".join(filter(None, warnings))}
+
+    def _timelines(self, request: ChartRequest) -> Timelines:
+        """A chart of a topic needs only the broker, so it does without them while the system process is down."""
+        if request.topic and request.selection.fields:
+            with suppress(Unavailable):
+                pattern = request.selection.key or "*"
+                sources = collecting_sources(self._client, request.topic)
+                return Timelines(sources, request.topic, selects=lambda key: fnmatchcase(key, pattern))
+        return Timelines()
 
     def _extracts(
-        self, request: ChartRequest, period: range, archive: ParquetArchive | None, warnings: list[str]
+        self,
+        request: ChartRequest,
+        period: range,
+        archive: ParquetArchive | None,
+        warnings: list[str],
+        null_marking_keys: frozenset[str],
     ) -> Iterator[Extract]:
-        settings = request.selection, self._zone, self._secrets.redactor(), self._cache
+        settings = request.selection, self._zone, self._secrets.redactor(), self._cache, null_marking_keys
         if archive is None:
             with connected(self._client) as (cluster, _):
                 ranges = offset_ranges(cluster, request.topic, period.start, only=request.partition)
@@ -131,6 +153,16 @@ class Charts:
             yield from TopicScanner(*settings).scan_unarchived(cluster, request.topic, snapshot)
             warnings.append(snapshot.warning)
         yield from archived
+
+
+def _timeline_of(request: ChartRequest, timelines: Timelines) -> Callable[[str], Timeline] | None:
+    """None unless each series has all readings of one device, at their timestamps."""
+    selection = request.selection
+    if selection.time != RECORD_TIME or selection.where or request.partition is not None:
+        return None
+    if selection.by == "none" and len(selection.exact_keys) == 1:
+        return lambda _: timelines.of(selection.exact_keys[0])
+    return timelines.of if selection.by == "key" else None
 
 
 def main() -> None:

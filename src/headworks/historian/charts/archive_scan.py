@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from array import array
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import tzinfo
 from fnmatch import fnmatchcase
 from functools import lru_cache, partial
+from math import nan
 from typing import Any
 
 import msgspec
@@ -16,10 +19,11 @@ import pyarrow.parquet as pq
 from headworks.foundation.redact import Redactor
 from headworks.historian.charts.arrow_extraction import extract_numbers
 from headworks.historian.charts.cache import ExtractCache
-from headworks.historian.charts.extraction import MISSING, QUALITY, Extract, column_at, extract
+from headworks.historian.charts.extraction import MISSING, Extract, Points, column_at, extract
 from headworks.historian.charts.request import RECORD_TIME, Selection
 from headworks.historian.charts.topic_scan import GROUP_RECORDS, SAMPLES, decode_document
 from headworks.history.files.external_sort import regrouped
+from headworks.history.files.invalid_rows import has_invalid, has_quality, is_void, trace_columns
 from headworks.history.files.row_groups import opened, row_groups, within
 from headworks.history.files.storage import StoredFile
 from headworks.history.snapshot import ArchiveSnapshot
@@ -32,7 +36,16 @@ _encode = msgspec.json.Encoder(decimal_format="number").encode
 class ArchiveScanner:
     """Serves one request. Raises FileNotFoundError if a file has been merged or deleted meanwhile."""
 
-    def __init__(self, selection: Selection, zone: tzinfo, redactor: Redactor, cache: ExtractCache) -> None:
+    def __init__(
+        self,
+        selection: Selection,
+        zone: tzinfo,
+        redactor: Redactor,
+        cache: ExtractCache,
+        null_marking_keys: frozenset[str] = frozenset(),
+    ) -> None:
+        self._null_marking_keys = pa.array(null_marking_keys, pa.string())
+        self._identity = selection, hash(null_marking_keys)
         self._selection, self._zone, self._redactor, self._cache = selection, zone, redactor, cache
         self._matches = lru_cache(MATCHED_KEYS_MAX)(lambda key: fnmatchcase(redactor.known(key), selection.key))
         self._prefixes = selection.key_prefixes
@@ -55,7 +68,7 @@ class ArchiveScanner:
 
     def _extracts(self, archive: ArchiveSnapshot, file: StoredFile, period: range) -> Iterator[Extract]:
         """Only original files are cached: they are small, and a key's rows are spread over all of them."""
-        key, extracts = (file, self._selection), list[Extract]()
+        key, extracts = (file, self._identity), list[Extract]()
         if (cached := self._cache.get(key, period)) is not None:
             yield from cached
             return
@@ -70,9 +83,10 @@ class ArchiveScanner:
         yield Extract({})
 
     def _rows(self, archive: ArchiveSnapshot, file: StoredFile, period: range) -> Iterator[pa.Table]:
-        selection, names = self._selection, archive.index.schema(file).names
-        paths = (*selection.fields, selection.time, selection.by, QUALITY)
-        columns = list({"key", "time", *filter(None, (_column_for_path(names, path) for path in paths))})
+        selection, schema = self._selection, archive.index.schema(file)
+        paths = (*selection.fields, selection.time, selection.by)
+        used = set(filter(None, (_column_for_path(schema.names, path) for path in paths)))
+        columns = list({"key", "time", *used, *trace_columns(schema, set(map(str.lower, used)))})
         for _, rows in row_groups(archive.storage, file, columns, period, self._prefixes):
             yield within(self._with_keys(rows), period)
 
@@ -90,11 +104,38 @@ class ArchiveScanner:
 
     def _extract(self, rows: pa.Table) -> Iterator[Extract]:
         rows = rows.combine_chunks()
+        ends = self._ends(rows)
+        qualities = pc.if_else(is_void(rows, self._null_marking_keys), "bad", pa.scalar(None, pa.string()))
+        texts = [field.name for field in rows.schema if field.name.lower() == "quality" and field.type == pa.string()]
+        if texts:
+            others = [name for name in rows.column_names if name not in texts]
+            rows = rows.select(others).append_column("quality", qualities).combine_chunks()
         if (part := extract_numbers(rows, self._selection, self._redactor)) is not None:
             yield part
-            return
-        for batch in rows.to_batches(GROUP_RECORDS):
-            yield extract(partial(_column, batch, self._redactor), self._selection, self._zone)
+        else:
+            for batch in rows.to_batches(GROUP_RECORDS):
+                yield extract(partial(_column, batch, self._redactor), self._selection, self._zone)
+        if ends:
+            yield Extract({}, ends=ends)
+
+    def _ends(self, rows: pa.Table) -> dict[str, dict[str, Points]]:
+        """The invalid readings that are null."""
+        selection, ends = self._selection, defaultdict[str, dict[str, Points]](dict)
+        if selection.time != RECORD_TIME or selection.by not in ("key", "none"):
+            return ends
+        for field in selection.fields:
+            if (name := _column_for_path(rows.column_names, field)) is None or not rows[name].null_count:
+                continue
+            is_invalid = pc.or_(has_quality(rows, "bad"), has_invalid(rows, {name.lower()}))
+            invalid = rows.select(["key", "time"]).filter(pc.and_(is_invalid, rows[name].is_null()))
+            times_ms = defaultdict[str, list[int]](list)
+            for key, time_ms in zip(
+                invalid["key"].to_pylist(), invalid["time"].cast(pa.int64()).to_pylist(), strict=True
+            ):
+                times_ms[self._redactor.known(key or "") if selection.by == "key" else ""].append(time_ms)
+            for series, times in times_ms.items():
+                ends[series][field] = Points(array("q", sorted(times)), array("d", [nan]) * len(times))
+        return ends
 
 
 def _column_for_path(columns: Sequence[str], path: str) -> str | None:

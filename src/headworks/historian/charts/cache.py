@@ -48,5 +48,7 @@ class ExtractCache:
 
 
 def _size_bytes(part: Extract) -> int:
-    lengths = [len(points.values) for fields in part.series.values() for points in fields.values()]
+    lengths = [
+        len(points.values) for fields in (*part.series.values(), *part.ends.values()) for points in fields.values()
+    ]
     return POINT_BYTES * sum(lengths) + OVERHEAD_BYTES * len(lengths) + sum(map(len, part.samples))

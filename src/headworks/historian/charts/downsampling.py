@@ -6,18 +6,21 @@ The extent of the data is unknown until the end, so the intervals start small an
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Callable, Iterator
 from itertools import filterfalse
 from math import inf, isnan
 from typing import Any
 
 from headworks.historian.charts.extraction import Extract, Points
 from headworks.historian.charts.request import SERIES_MAX
+from headworks.historian.charts.validity import Bucket, validity_of
+from headworks.signals.timelines import Timeline
 
 EXACT_POINTS_MAX, BUCKETS_MAX, SAMPLES_MAX = 5000, 2000, 100
 _SECONDS = (1, 2, 10, 30, 60, 120, 600, 1800, 3600, 7200, 21_600, 43_200, *(86_400 << shift for shift in range(9)))
 WIDTHS_MS = (1, 2, 10, 20, 100, 200, *(1000 * seconds for seconds in _SECONDS))  # each divides the next
 _EMPTY = (inf, -inf)
-Buckets = dict[int, tuple[float, float]]  # by start time
+Buckets = dict[int, Bucket]  # by start time
 
 
 class Downsampler:
@@ -42,7 +45,7 @@ class Downsampler:
         self._skipped += extract.skipped
         self._samples = [*self._samples, *extract.samples][-SAMPLES_MAX:]
         parts = []
-        for name, fields in extract.series.items():
+        for name, fields in (*extract.series.items(), *self._known(extract)):
             for field, (times, values) in fields.items():
                 start, end = bisect_left(times, self._visible.start), bisect_left(times, self._visible.stop)
                 if start < end:
@@ -63,6 +66,12 @@ class Downsampler:
         for name in sorted(self._series)[SERIES_MAX:]:
             del self._latest[name], self._series[name], self._counts[name]
 
+    def _known(self, extract: Extract) -> Iterator[tuple[str, dict[str, Points]]]:
+        """The `ends` of the series that have values."""
+        for name, fields in extract.ends.items():
+            present = {*self._series.get(name, ()), *extract.series.get(name, ())}
+            yield name, {field: points for field, points in fields.items() if field in present}
+
     def _widen(self, width_ms: int) -> None:
         if width_ms == self._width_ms:
             return
@@ -70,8 +79,8 @@ class Downsampler:
         for fields in self._series.values():
             for field, buckets in fields.items():
                 merged = fields[field] = {}
-                for time_ms, (low, high) in buckets.items():
-                    _merge(merged, time_ms - time_ms % width_ms, low, high)
+                for time_ms, bucket in buckets.items():
+                    _merge(merged, time_ms - time_ms % width_ms, bucket)
 
     def _fill(self, buckets: Buckets, points: Points) -> None:
         (times, values), start, has_gaps = points, 0, isnan(sum(points.values))
@@ -79,17 +88,22 @@ class Downsampler:
             time_ms = times[start] - times[start] % self._width_ms
             end = bisect_left(times, time_ms + self._width_ms, start)
             numbers = list(filterfalse(isnan, values[start:end]) if has_gaps else values[start:end])
-            _merge(buckets, time_ms, *((min(numbers), max(numbers)) if numbers else _EMPTY))
+            low, high = (min(numbers), max(numbers)) if numbers else _EMPTY
+            _merge(buckets, time_ms, Bucket(low, high, times[start], times[end - 1], values[end - 1]))
             start = end
 
-    def result(self) -> dict[str, Any]:
-        """Each bucket is [time, minimum, maximum]. Without a number, both are infinite and become null in JSON."""
+    def result(self, timeline_of: Callable[[str], Timeline] | None = None, end_ms: int = 0) -> dict[str, Any]:
+        """Each bucket is [time, minimum, maximum]. Without a number, both are infinite and become null in JSON.
+
+        Each series also has its validity up to `end_ms`; see `validity.py`.
+        """
         series = [
             {
                 "name": name,
                 "field": field,
-                "buckets": [(at / 1000, *buckets[at]) for at in sorted(buckets)],
+                "buckets": [(at / 1000, buckets[at].low, buckets[at].high) for at in sorted(buckets)],
                 "last": self._latest[name][field],
+                **validity_of(sorted(buckets.items()), self._width_ms, timeline_of and timeline_of(name), end_ms),
             }
             for name, fields in sorted(self._series.items())
             for field, buckets in fields.items()
@@ -105,6 +119,9 @@ class Downsampler:
         }
 
 
-def _merge(buckets: Buckets, time_ms: int, low: float, high: float) -> None:
-    before = buckets.get(time_ms)
-    buckets[time_ms] = (min(before[0], low), max(before[1], high)) if before else (low, high)
+def _merge(buckets: Buckets, time_ms: int, bucket: Bucket) -> None:
+    if before := buckets.get(time_ms):
+        later = bucket if bucket.last_ms >= before.last_ms else before
+        extremes = min(before.low, bucket.low), max(before.high, bucket.high)
+        bucket = Bucket(*extremes, min(before.first_ms, bucket.first_ms), later.last_ms, later.last)
+    buckets[time_ms] = bucket

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from array import array
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, tzinfo
 from decimal import Decimal
@@ -31,12 +31,16 @@ class Points(NamedTuple):
 
 
 class Extract(NamedTuple):
-    """The points of some records, by series and field. `samples` are JSON values in which the page finds fields."""
+    """The points of some records, by series and field. `samples` are JSON values in which the page finds fields.
+
+    `ends` are invalid readings that may belong to a device without this field, so they begin no series.
+    """
 
     series: dict[str, dict[str, Points]]
     skipped: int = 0
     has_more_series: bool = False
     samples: tuple[str, ...] = ()
+    ends: Mapping[str, dict[str, Points]] = {}
 
 
 def column_at(documents: Sequence[Any], path: str) -> Sequence[Any]:
@@ -67,7 +71,7 @@ def _lookup(document: Any, path: str) -> Any:
 
 
 def extract(column: Callable[[str], Sequence[Any]], selection: Selection, zone: tzinfo) -> Extract:
-    """`column` returns the keys, the record timestamps or the values at a path."""
+    """`column` returns the keys, the record timestamps or the values at a path. `QUALITY` is "bad" for a void row."""
     times = column(selection.time)
     if selection.time != RECORD_TIME:
         times = [_time_ms(value, zone) for value in times]

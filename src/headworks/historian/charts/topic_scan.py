@@ -13,9 +13,10 @@ import msgspec
 
 from headworks.foundation.redact import Redactor
 from headworks.historian.charts.cache import ExtractCache
-from headworks.historian.charts.extraction import MISSING, Extract, column_at, extract
+from headworks.historian.charts.extraction import MISSING, QUALITY, Extract, column_at, extract
 from headworks.historian.charts.request import RECORD_TIME, Selection
 from headworks.history.topic_chunks import Chunk, IsMissing, OffsetRanges, chunks_in
+from headworks.model.signals.validity import quality_named, voids_values
 from headworks.records.record_fields import record_filter, redacted_record
 from headworks.records.typed_records import decode_fields
 from headworks.streams.client.interface import KafkaClient
@@ -34,7 +35,15 @@ _decode = msgspec.json.Decoder().decode
 class TopicScanner:
     """Serves one request."""
 
-    def __init__(self, selection: Selection, zone: tzinfo, redactor: Redactor, cache: ExtractCache) -> None:
+    def __init__(
+        self,
+        selection: Selection,
+        zone: tzinfo,
+        redactor: Redactor,
+        cache: ExtractCache,
+        null_marking_keys: frozenset[str] = frozenset(),
+    ) -> None:
+        self._null_marking_keys = null_marking_keys
         self._selection, self._zone, self._redactor, self._cache = selection, zone, redactor, cache
 
     def scan(
@@ -52,7 +61,7 @@ class TopicScanner:
 
     def _extracts(self, chunk: Chunk, partition: int, period: range) -> list[Extract]:
         selection, redactor = self._selection, self._redactor
-        key = chunk.digest, partition, selection
+        key = chunk.digest, partition, selection, hash(self._null_marking_keys)
         if (cached := self._cache.get(key, period)) is not None:
             return cached
         extracts, bounds, test = [], list[int](), record_filter(selection.key, selection.where)
@@ -82,11 +91,21 @@ class TopicScanner:
         def column(path: str) -> Sequence[Any]:
             if path in ("key", RECORD_TIME):
                 return list(map(_key if path == "key" else _timestamp, records))
-            return column_at(documents, path.partition(".")[2])
+            column = column_at(documents, path.partition(".")[2])
+            return self._void(records, column) if path == QUALITY else column
 
         samples = [value for value in values[-SAMPLES:] if value and len(value) <= SAMPLE_BYTES_MAX]
         texts = tuple(sample.decode(errors="replace") for sample in samples)
         return extract(column, selection, self._zone)._replace(samples=texts)
+
+    def _void(self, records: Sequence[Fields], qualities: Sequence[Any]) -> Sequence[Any]:
+        if not any(quality_named(text) == "bad" for text in {text for text in qualities if type(text) is str}):
+            return qualities
+        keys = ((_key(record) or b"").decode(errors="replace") for record in records)
+        return [
+            "bad" if voids_values(text, marks_nulls=key in self._null_marking_keys) else None
+            for key, text in zip(keys, qualities, strict=True)
+        ]
 
 
 def decode_document(value: bytes | None) -> Any:

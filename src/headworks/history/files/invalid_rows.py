@@ -15,7 +15,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headworks.history.files.parquet_columns import odd_columns
-from headworks.model.signals.validity import INVALID_HEADER, QUALITY, Quality, invalid_fields, quality_named
+from headworks.model.signals.validity import (
+    INVALID_HEADER,
+    QUALITY,
+    Quality,
+    invalid_fields,
+    quality_named,
+    voids_values,
+)
 
 
 def trace_columns(schema: pa.Schema, fields: Collection[str]) -> set[str]:
@@ -36,8 +43,10 @@ def is_void(rows: pa.Table, null_marking_keys: pa.Array) -> pa.Array:
     is_bad = has_quality(rows, "bad")
     if not (len(null_marking_keys) and pc.any(is_bad).as_py()):
         return is_bad
-    is_partial = pc.and_(pc.is_in(rows["key"], null_marking_keys), _is_one_of(_quality_column(rows), ["bad"]))
-    return pc.and_not(is_bad, is_partial)
+    column = _quality_column(rows)
+    assert column is not None
+    voiding = [text for text in column.unique().to_pylist() if voids_values(text, marks_nulls=True)]
+    return pc.if_else(pc.is_in(rows["key"], null_marking_keys), _is_one_of(column, voiding), is_bad)
 
 
 def has_invalid(rows: pa.Table, fields: Collection[str]) -> pa.Array:

@@ -55,6 +55,11 @@ def _quality_of_text(text: str) -> Quality:
     return "uncertain" if _UNCERTAIN.match(text) else "good"
 
 
+def voids_values(quality: Any, *, marks_nulls: bool) -> bool:
+    """Whether a quality makes a record's values invalid. A poller's `bad` concerns only the fields that are null."""
+    return quality_named(quality) == "bad" and not (marks_nulls and quality == "bad")
+
+
 def is_outage_marker(value: Any) -> bool:
     """Whether a value stands for "no valid reading", such as Home Assistant's `unavailable`."""
     return type(value) is str and value.strip().lower() in OUTAGE_MARKERS

@@ -7,7 +7,6 @@ Files are never deleted during a backup, which would miss both the old and the n
 
 from __future__ import annotations
 
-import errno
 import logging
 import os
 import subprocess
@@ -41,6 +40,7 @@ BLOCKED_S = 6 * 3600.0  # of waiting for locks in one round
 MERGE_S_MAX = 12 * 3600.0
 MERGE_MODULE = "headworks.history.files.merging"
 POLL_S = 0.2
+STATE_ATTEMPTS_MAX = 3  # in a bucket that may be unreachable, or full
 log = logging.getLogger("headworks")
 
 
@@ -55,6 +55,7 @@ class Maintenance:
         self._interval_s = min(max(FILES_PER_INTERVAL * every_s, INTERVAL_S_MIN), INTERVAL_S_MAX)
         self._home = os.environ.get("HEADWORKS_HOME", "")
         self._is_started, self._blocked_s = False, 0.0
+        self._state_failures = 0
         self.warning = ""
 
     def start(self) -> None:
@@ -151,12 +152,13 @@ class Maintenance:
                 update_last_states(storage, expired, before_ms, lambda: self._pause(0))
             elif storage.read_states():
                 storage.write_states(b"")
-        except Corrupt as error:
-            log.warning("cannot keep the last states of %s: %s", self._route.target.shown, error)
-        except OSError as error:
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+        except (Error, OSError) as error:
+            self._state_failures += 1
+            is_stopping, is_transient = self._route.stopping.is_set(), isinstance(error, Unavailable)
+            if is_stopping or (is_transient and self._state_failures < STATE_ATTEMPTS_MAX):
                 raise
-            log.warning("cannot keep the last states of %s: %s", self._route.target.shown, error.strerror)
+            log.warning("cannot keep the last states of %s: %s", self._route.target.shown, error)
+        self._state_failures = 0
 
     def _prepare(self, storage: DirectoryStorage, originals: Sequence[StoredFile], lock: int) -> list[str]:
         """The process inherits the lock where it can, and exits when its stdin closes."""

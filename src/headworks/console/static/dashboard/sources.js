@@ -9,7 +9,8 @@ import { loadTrend, pathOf } from "../trends.js";
  * @typedef {import("./panel.js").Source} Source
  * @typedef {number | boolean | string | null} Scalar
  * @typedef {{ key: string, value: Scalar, at: number, state: string, reason?: string, unit?: string, quality?: string }} Reading
- * @typedef {{ name: string, field: string, buckets: number[][], last: [number, number | null] }} Series
+ * @typedef {{ name: string, field: string, buckets: number[][], last: [number, number | null] } & Validity} Series
+ * @typedef {{ steps?: [number, number | null][] | null, is_valid?: boolean | null }} Validity
  * @typedef {{ series: Series[], interval_s?: number, has_more_series?: boolean, warning?: string }} History
  */
 

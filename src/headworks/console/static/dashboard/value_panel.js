@@ -28,8 +28,9 @@ const loadHistory = historyQueue();
  * The state of a series that a stage or a program writes, which may stop while its device works.
  * @param {import("./sources.js").Series} series
  */
-function seriesState({ buckets, last: [at, value] }) {
+function seriesState({ buckets, last: [at, value], is_valid }) {
   if (value === null) return "bad";
+  if (typeof is_valid === "boolean") return is_valid ? "good" : "stale";
   const gaps = buckets.slice(1).map(([start], index) => start - buckets[index][0]);
   const longGapS = gaps.sort((a, b) => a - b)[Math.floor(0.9 * gaps.length)] ?? Infinity;
   return now() - at > OVERDUE_INTERVALS * longGapS + TRANSIT_S ? "stale" : "good";
