@@ -9,11 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import psycopg
+import pytest
 
 from headworks.client import Client
 from headworks.streams.client.connect import connect
-from headworks.streams.client.interface import END
+from headworks.streams.client.interface import END, KafkaClient
 from support.cli import Site, site
+from support.machines import machines, power_off
 from support.postgresql import postgresql
 from support.stages import produce
 from support.waiting import wait_for
@@ -27,13 +29,36 @@ stages:
   clean:
     from: readings
     sql: {sql}
-    to: clean
+    to: {to}
+    {node}
     upgrade:
       healthy_for: 100ms
       smoke: [{{exec: [sh, -c, "until [ -e {verdict} ]; do sleep 0.05; done; grep -q good {verdict}"], timeout: 5m}}]
-  store: {{from: clean, to: "{database}?table=readings", upgrade: {{healthy_for: 100ms}}}}
+  store:
+    from: clean
+    to: "{database}?table=readings"
+    {store}
+    upgrade: {{healthy_for: 100ms}}
 """
 GOOD = "select n, level from records where quality = 'good'"
+TYPO = GOOD.replace("'good'", "'Good'")
+WRONG = "select n, level * 100 as level from records where n % 2 = 0"
+
+
+def _groups(client: KafkaClient) -> list[str]:
+    return [group for group in client.list_groups() if group.startswith("field.clean.to.")]
+
+
+def run_printed_repair(node: Site, stage: str = "clean") -> str:
+    """Wait for the incident of a stage, run its command, and return the status."""
+    pattern = rf"`hw (stage repair field/{stage} [^`]+)`"
+
+    def incident() -> re.Match[str] | None:
+        return re.search(pattern, " ".join(node.hw("status").out.split()))
+
+    match = wait_for(incident, "the incident")
+    node.hw(*shlex.split(match[1])).good()
+    return match.string
 
 
 class Plant:
@@ -41,22 +66,24 @@ class Plant:
 
     def __init__(self, here: Site, database: str) -> None:
         self.here, self._database, self._count = here, database, 0
+        self.source = here  # the node whose topic gets the readings
+        self.settings = {"to": "clean", "node": "", "store": ""}
 
     def read(self, count: int) -> None:
         """Produce readings, and wait until the stage `clean` has consumed them."""
-        bootstrap = Client(self.here.home).platform()["bootstrap"]
+        bootstrap = Client(self.source.home).platform()["bootstrap"]
         numbers, self._count = range(self._count, self._count + count), self._count + count
         produce(bootstrap, "readings", [{"n": n, "level": n, "quality": "good" if n % 5 else "bad"} for n in numbers])
         with connect(bootstrap) as client:
             end = client.offsets([("readings", 0)], END)
-            wait_for(lambda: client.offsets_and_lost("field.clean.to.clean")[0] == end, "the position of `clean`")
+            wait_for(lambda: end in client.offsets_of_groups(_groups(client)).values(), "the position of `clean`")
 
     @contextmanager
     def deploying(self, release: str, sql: str, verdict: str) -> Iterator[None]:
         """The smoke test of the release ends with the block."""
         here, verdict_file = self.here, self.here.root / f"verdict-{release}"
         (folder := here.root / "field").mkdir(exist_ok=True)
-        text = APP.format(release=release, sql=sql, verdict=verdict_file, database=self._database)
+        text = APP.format(release=release, sql=sql, verdict=verdict_file, database=self._database, **self.settings)
         (folder / "app.yaml").write_text(text)
         with ThreadPoolExecutor() as pool:
             deployment = pool.submit(here.hw, "deploy", str(folder))
@@ -68,9 +95,9 @@ class Plant:
                 verdict_file.with_suffix(".new").rename(verdict_file)
             assert deployment.result().code == (0 if verdict == "good" else 6), deployment.result()
 
-    def history(self) -> list[dict]:
-        records = Client(self.here.home).call("GET", "/v1/release-records", app="field")["records"]
-        return [entry for entry in records if entry["stage"] == "clean"]
+    def history(self, stage: str = "clean") -> list[dict]:
+        records = Client(self.here.home).call("GET", "/v1/release-records", app="field", node="every")["records"]
+        return [entry for entry in records if entry["stage"] == stage]
 
     def rows(self) -> list[tuple[int, int]]:
         with psycopg.connect(self._database) as connection:
@@ -89,7 +116,7 @@ def test_a_rollback_loses_no_reading() -> None:
         with plant.deploying("v1", GOOD, "good"):
             plant.read(10)
 
-        with plant.deploying("v2", GOOD.replace("'good'", "'Good'"), "bad"):
+        with plant.deploying("v2", TYPO, "bad"):
             plant.read(10)
         plant.read(10)
         plant.await_every_reading_once()
@@ -98,14 +125,11 @@ def test_a_rollback_loses_no_reading() -> None:
             r"v2 +clean .* readings 0@10\.\.20 +clean +none, processed again", here.hw("releases", "field").out
         )
 
-        with plant.deploying("v3", "select n, level * 100 as level from records where n % 2 = 0", "bad"):
+        with plant.deploying("v3", WRONG, "bad"):
             plant.read(10)
         plant.read(10)
-        status = " ".join(wait_for(lambda: "repair" in (out := here.hw("status").out) and out, "the incident").split())
-        assert "release v3 was rolled back after processing readings 0@30..40" in status
         wait_for(lambda: (30, 3000) in plant.rows(), "the rows of the rejected release")
-        (command,) = set(re.findall(r"`hw (stage repair [^`]+)`", status))
-        here.hw(*shlex.split(command)).good()
+        assert "release v3 was rolled back after processing readings 0@30..40" in run_printed_repair(here)
         plant.await_every_reading_once()
 
         records = here.hw("topic", "tail", "clean", "--from", "earliest", "--json").good().json["records"]
@@ -118,3 +142,71 @@ def test_a_rollback_loses_no_reading() -> None:
         }
         assert "[field v3, rolled back]" in here.hw("topic", "tail", "clean", "-n", "20").good().out
         assert "releases" not in here.hw("topic", "lag", "--over", "0").good().out
+
+
+@pytest.mark.slow
+def test_a_release_that_spoils_two_stages_and_adds_a_target() -> None:
+    with site() as here, postgresql() as server:
+        here.up()
+        plant = Plant(here, server.url("postgres"))
+        with plant.deploying("v1", GOOD, "good"):
+            plant.read(10)
+        plant.settings |= {"to": '[clean, "sqlite:${data_dir}/extra.db?table=extra"]'}
+        plant.settings |= {"store": "sql: select n, level + 1 as level from records"}
+        with plant.deploying("v2", WRONG, "bad"):
+            wait_for(lambda: len(plant.history("store")) == 2, "the new run of `store`")
+            plant.read(10)
+            wait_for(lambda: (10, 1001) in plant.rows(), "the rows of the rejected release")
+        plant.read(10)
+        for stage in ("clean", "store"):  # the second must not bring back the wrong records of the topic
+            run_printed_repair(here, stage)
+            plant.await_every_reading_once()
+        wait_for(lambda: "no restored stage writes there" in " ".join(here.hw("status").out.split()), "the incident")
+        assert "cannot find records" in here.hw("stage", "repair", "field/clean", "--release", "1").err
+
+
+@pytest.mark.slow
+def test_an_edge_node_loses_power_during_a_release_that_drops_everything() -> None:
+    with machines("server", "box", edges=["box"]) as (server, box), postgresql() as database:
+        plant = Plant(server, database.url("postgres"))
+        plant.source = box
+        plant.settings |= {"to": "shared:clean", "node": "node: box"}
+        with plant.deploying("v1", GOOD, "good"):
+            plant.read(10)
+        with plant.deploying("v2", TYPO, "bad"):
+            plant.read(10)
+            power_off(box)
+            box.hw("up", "-d").good()
+        plant.read(10)
+        plant.await_every_reading_once()
+        assert "was rolled back after" not in " ".join(box.hw("status").out.split())
+        assert "[field v1]" in server.hw("topic", "tail", "clean").good().out
+
+        with plant.deploying("v3", "select n, level from records where n = 0 or n = 31", "bad"):
+            plant.read(10)
+        run_printed_repair(box)
+        wait_for(lambda: (39, 39) in plant.rows(), "the repaired rows")
+        assert plant.rows() == sorted([(31, 31), *((n, n) for n in range(40) if n % 5)])  # it cannot read its target
+
+
+@pytest.mark.slow
+def test_a_stage_that_moves_during_a_rejected_release_is_repaired_on_its_new_node() -> None:
+    with machines("one", "two", "three") as (one, two, three), postgresql() as database:
+        plant = Plant(one, database.url("postgres"))
+        plant.settings |= {"node": "node: [two, three]", "store": "node: {role: store}"}
+        one.hw("node", "label", "one", "role=store").good()
+        with plant.deploying("v1", GOOD, "good"):
+            plant.read(10)
+        first, second = (two, three) if plant.history()[-1]["node"] == "two" else (three, two)
+        with plant.deploying("v2", TYPO, "bad"):
+            plant.read(10)
+            power_off(first)
+            wait_for(lambda: plant.history()[-1]["state"] == "trial" and len(plant.history()) > 1, "the move")
+        plant.read(10)
+        plant.await_every_reading_once()
+
+        with plant.deploying("v3", WRONG, "bad"):
+            plant.read(10)
+        plant.read(10)
+        run_printed_repair(second)
+        plant.await_every_reading_once()

@@ -41,6 +41,7 @@ class Order(msgspec.Struct, frozen=True):
     archive: bool = False
     force: bool = False
     zone: PlatformZone = PlatformZone()  # of the times in messages
+    includes_movable: bool = False  # see `movable_stages.py`
 
 
 class Superseded(NamedTuple):

@@ -22,6 +22,7 @@ from headworks.names import short
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.procedures import Procedure, Progress
 from headworks.operations.recompute.chain import Chain, Member, Order, Outcome, Superseded
+from headworks.operations.recompute.movable_stages import with_movable_stages
 from headworks.operations.recompute.plan import Plan, plan_of
 from headworks.operations.recompute.processes import StageProcess, with_spools
 from headworks.operations.topics.edited_stage import edit_notice
@@ -81,6 +82,8 @@ class _Run:
     def __init__(self, client: Client, order: Order, procedure: Procedure[Journal]) -> None:
         self._home, self._procedure = client.home, procedure
         self._platform = applied_spec(client)
+        if order.includes_movable:
+            self._platform = with_movable_stages(client, self._platform)
         self._order = replace(order, stage=short(find_stage(self._platform, order.stage).full_name))
         specs = {short(name): unit.stage for name, unit in self._platform.units.items() if unit.stage}
         self._launches = {name: self._launch(name) for name in reachable(specs, [self._order.stage])}

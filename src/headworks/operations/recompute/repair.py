@@ -16,14 +16,16 @@ from msgspec.structs import replace
 from headworks.client import Answer, Client
 from headworks.connector_api.registry import is_idempotent_target, parse_address, parse_with_placeholders
 from headworks.errors import NotFound, Refused, from_dict
+from headworks.model.cluster.placement import may_move
 from headworks.model.stage.graph import reachable
 from headworks.model.stage.specs import stage_in
-from headworks.names import short
+from headworks.names import EVERY, short
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.platform_zone import PlatformZone
 from headworks.operations.procedures import Progress
 from headworks.operations.recompute import procedure
 from headworks.operations.recompute.chain import STILL_OPEN, Order
+from headworks.operations.recompute.movable_stages import with_movable_stages
 from headworks.operations.recompute.plan import Plan
 from headworks.operations.topics.stage_replay import counting_twice, find_stage, run_program, stopped
 from headworks.stage.recompute.messages import IMPOSSIBLE
@@ -31,7 +33,6 @@ from headworks.stage.releases.resend import Finding, Findings, Repair
 from headworks.system.runs.spawn_request import Installation, expand
 from headworks.system.stage import history as stage_history
 from headworks.system.stage import memory as stage_memory
-from headworks.system.stage.release_journals import journals_in
 
 PROGRAM = "headworks.stage.releases.resend"
 
@@ -62,12 +63,14 @@ class _Repair:
         self._platform = platform = applied_spec(client)
         self.unit = unit = find_stage(platform, name)
         self._name = short(unit.full_name)
-        self._specs = {short(known): other.stage for known, other in platform.units.items() if other.stage}
         self._launch = expand(Installation(str(client.home), secret=b""), platform, unit, f"{unit.full_name}#0")
-        self._memory = stage_memory.load(client.home)
         spec = stage_in(self._launch.env)
         home = stage_history.stage_home(client.home, stage_history.load(client.home), platform.name, unit)
-        memory = self._memory.get(spec.position_name(unit.app, unit.name), {})
+        memory = stage_memory.load(client.home).get(spec.position_name(unit.app, unit.name), {})
+        self._includes_movable = home.is_clustered and (may_move(unit.node) or not home.has_own_topics)
+        if self._includes_movable:
+            self._platform = with_movable_stages(client, platform)
+        self._specs = {short(known): other.stage for known, other in self._platform.units.items() if other.stage}
         self._request = Repair(spec, home, release, platform.topics, memory)
 
     def find(self) -> list[Finding]:
@@ -88,7 +91,7 @@ class _Repair:
         end_ms = min(max(finding.period_ms[1] for finding in findings), int(time.time() * 1000))
         zone = PlatformZone(self._platform.zone, self._platform.edition)
         for first in self._first_stages({source for finding in findings for source in finding.sources}):
-            order = Order(first, start_ms, end_ms, force=True, zone=zone)
+            order = Order(first, start_ms, end_ms, force=True, zone=zone, includes_movable=self._includes_movable)
             try:
                 plan = procedure.plan(self._client, order, self._show)
                 if not plan.jobs[0].keeps_time:  # the results of the range may have any timestamp
@@ -114,9 +117,9 @@ class _Repair:
         """
         release, app = self._request.release, self.unit.app
         spoilt = {
-            f"{app}/{journal.stage}"
-            for journal in journals_in(self._memory, app)
-            if any(span.release == release and span.state in ("reported", "repaired") for span in journal.spans)
+            f"{app}/{entry['stage']}"
+            for entry in self._client.call("GET", "/v1/release-records", app=app, node=EVERY)["records"]
+            if entry["release"] == release and entry["state"] in ("reported", "repaired")
         }
         upstream = [
             name

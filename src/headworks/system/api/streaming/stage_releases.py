@@ -11,10 +11,13 @@ from typing import Self
 import msgspec
 from msgspec.structs import replace
 
+from headworks.core.releases.deployed_apps import newest_release
 from headworks.core.releases.stage_verdicts import verdicts_for
 from headworks.errors import NotFound
 from headworks.model.cluster.merged_response import MergedResponse
+from headworks.model.cluster.placement import may_move
 from headworks.model.releases.record_spans import VERDICTS_PATH, ReleaseJournal, SpanState, Verdicts
+from headworks.model.specs import UnitSpec
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import unit_of
@@ -31,6 +34,22 @@ async def verdicts(context: ApiContext, http: Http) -> Verdicts:
     if instance is None or (response := verdicts_for(state, instance, cluster)) is None:
         raise NotFound("cannot look up the release: this unit does not belong to a deployed app")
     return response
+
+
+class MovableStages(msgspec.Struct, frozen=True):
+    """Response of GET /v1/movable-stages."""
+
+    stages: list[UnitSpec]
+    schema: str = "hw.movable-stages/1"
+
+
+@endpoint("GET", "/v1/movable-stages", role="admin")
+async def movable_stages(context: ApiContext, http: Http) -> MovableStages:
+    """List the stages of deployed apps that run on other nodes and can move."""
+    state = context.controller.state
+    releases = filter(None, (newest_release(state, app) for app in state.deployments))
+    units = (unit for release in releases for unit in release.elsewhere.values())
+    return MovableStages([unit for unit in units if unit.stage is not None and may_move(unit.node)])
 
 
 class ProcessedRange(msgspec.Struct, frozen=True):
