@@ -83,6 +83,7 @@ nav:
       - pipelines/plugins.md
       - pipelines/tests.md
       - pipelines/recompute.md
+      - pipelines/releases.md
       - pipelines/positions.md
       - pipelines/tuning.md
   - Programs:

@@ -11,6 +11,7 @@
     windowing/      event-time windows
     alarms/         alert rules
     positions/      which of the positions in a target belong to a stage
+    releases/       which release has processed which records, and what follows from a rollback
     kafka/          topics, and live insertion, removal and reordering of stages
     databases/      what the connectors of all databases share
     capture/        captured changes in transforms

@@ -159,9 +159,12 @@ def wait_for_step(stage: Delivery) -> None:
         pass
 
 
-def test_a_verdict_that_arrives_later_raises_the_incident(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("early", [Verdicts(1, "v1", untested=frozenset({2})), Verdicts(1, "v1", is_partial=True)])
+def test_a_verdict_that_arrives_later_raises_the_incident(
+    app: App, early: Verdicts, monkeypatch: pytest.MonkeyPatch
+) -> None:
     app.run(SECOND, sql=EVEN)
-    moved = catch_up(app.start(Verdicts(1, "v1", untested=frozenset({2}))))
+    moved = catch_up(app.start(early))
     assert not app.incidents
     app.verdicts = RESTORED
     monkeypatch.setattr(tracker, "POLL_S", 0.0)

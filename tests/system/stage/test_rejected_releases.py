@@ -96,7 +96,7 @@ class Plant:
             assert deployment.result().code == (0 if verdict == "good" else 6), deployment.result()
 
     def history(self, stage: str = "clean") -> list[dict]:
-        records = Client(self.here.home).call("GET", "/v1/release-records", app="field", node="every")["records"]
+        records = Client(self.source.home).call("GET", "/v1/release-records", app="field", node="every")["records"]
         return [entry for entry in records if entry["stage"] == stage]
 
     def rows(self) -> list[tuple[int, int]]:
@@ -179,7 +179,7 @@ def test_an_edge_node_loses_power_during_a_release_that_drops_everything() -> No
             box.hw("up", "-d").good()
         plant.read(10)
         plant.await_every_reading_once()
-        assert "was rolled back after" not in " ".join(box.hw("status").out.split())
+        assert "incident" not in box.hw("status").out
         assert "[field v1]" in server.hw("topic", "tail", "clean").good().out
 
         with plant.deploying("v3", "select n, level from records where n = 0 or n = 31", "bad"):

@@ -443,7 +443,7 @@ def releases(cli: CliContext, app: str) -> None:
         response = cast(Releases, {"schema": "hw.releases/1", "app": app, "releases": platform_history(installed)})
     else:
         response = cli.client().fetch(Releases, "GET", target(app, "releases"))
-    records = fetch_records(cli.client(), app) if app not in (OF_PLATFORM, OF_FILES) else []
+    records = fetch_records(cli, app) if app not in (OF_PLATFORM, OF_FILES) else []
     response = cast(Releases, {**response, "records": records})
 
     def view(data: Releases, display: Display) -> list[str]:

@@ -4,22 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from headworks.cli.context import CliContext, missing_nodes
 from headworks.cli.text import Display, columns
-from headworks.client import Answer, Client
+from headworks.client import Answer
 from headworks.errors import Error
 from headworks.names import EVERY
 from headworks.operations.times import clock
 
+PATH = "/v1/release-records"
 ROWS_MAX, RANGES_MAX = 20, 3  # --json has all
 _RESULTS = {"redone": "processed again", "reported": "incident", "repaired": "repaired"}
 
 
-def fetch_records(client: Client, app: str) -> list[Answer]:
-    """The entries from all nodes; none if the platform is older."""
+def fetch_records(cli: CliContext, app: str) -> list[Answer]:
+    """The entries from all nodes; none if the platform is older. An app without stages waits for no other node."""
+    client = cli.client().at_once()
     try:
-        return list(client.at_once().call("GET", "/v1/release-records", app=app, node=EVERY)["records"])
+        if not client.call("GET", PATH, app=app)["has_stages"]:
+            return []
+        response = client.call("GET", PATH, app=app, node=EVERY)
     except Error:
         return []
+    if missing := response.get("unreachable"):
+        cli.message(f"some records may not be listed: {missing_nodes(missing)}", "yellow")
+    return list(response["records"])
 
 
 def records_table(records: Sequence[Answer], display: Display) -> list[str]:

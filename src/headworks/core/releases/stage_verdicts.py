@@ -6,12 +6,13 @@ supplements that of the node. Read next: `verdicts.py`, `stage/releases/`.
 
 from __future__ import annotations
 
+from headworks.core.cluster.releases import is_rejected
 from headworks.core.releases.deployed_apps import releases_of
 from headworks.core.releases.verdicts import Verdict, release_named, restored_release, verdict
 from headworks.model.cluster.assignments import ClusterApp
 from headworks.model.digests import run_digest
 from headworks.model.releases.record_spans import Rejection, Verdicts
-from headworks.model.releases.releases import ASKED_BACK, Release
+from headworks.model.releases.releases import Release
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State
 
@@ -62,14 +63,7 @@ def _is_unchanged(state: State, release: Release, name: str) -> bool:
 
 
 def _rejected_in_cluster(app: ClusterApp) -> dict[int, Rejection]:
-    latest = {result.tried: result for result in app.ended}
-    rejected = {
-        number: Rejection(result.at)
-        for number, result in latest.items()
-        if result.reason and not result.reason.startswith(ASKED_BACK) and number != app.current
-    }
-    if (rollout := app.rollout) is not None:
-        rejected.pop(rollout.goal, None)
-        if rollout.is_back and not rollout.is_asked_back:
-            rejected[rollout.new] = Rejection()
-    return rejected
+    ended_at: dict[int, float | None] = {result.tried: result.at for result in app.ended}
+    if app.rollout is not None:
+        ended_at[app.rollout.new] = None
+    return {number: Rejection(at) for number, at in ended_at.items() if is_rejected(app, number)}

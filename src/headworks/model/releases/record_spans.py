@@ -123,7 +123,8 @@ class Rejection(msgspec.Struct, frozen=True):
 class Verdicts(msgspec.Struct, frozen=True):
     """Response of GET /v1/self/stage/releases: the release of the calling run, and the verdicts on the app's releases.
 
-    `code` is a digest of the run's files and settings. Releases that are neither `untested` nor `rejected` stand.
+    `code` is a digest of the run's files and settings. Releases that are neither `untested` nor `rejected` stand,
+    unless the response `is_partial` because the node has yet to hear from its cluster.
     """
 
     release: int
@@ -131,4 +132,5 @@ class Verdicts(msgspec.Struct, frozen=True):
     code: str = ""
     untested: frozenset[int] = frozenset()
     rejected: dict[int, Rejection] = {}
+    is_partial: bool = False
     schema: str = "hw.self.releases/1"

@@ -61,7 +61,10 @@ class _Repair:
     def __init__(self, client: Client, name: str, release: int, show: Progress, *, confirmed: bool) -> None:
         self._client, self._show, self._confirmed = client, show, confirmed
         self._platform = platform = applied_spec(client)
-        self.unit = unit = find_stage(platform, name)
+        try:
+            self.unit = unit = find_stage(platform, name)
+        except NotFound as error:
+            raise NotFound(error.message, hint=f"run this on the node that `hw ps` shows; {error.hint}") from error
         self._name = short(unit.full_name)
         self._launch = expand(Installation(str(client.home), secret=b""), platform, unit, f"{unit.full_name}#0")
         spec = stage_in(self._launch.env)

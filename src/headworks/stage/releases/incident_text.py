@@ -31,7 +31,7 @@ def incident_text(route: Route, app: str, spans: Sequence[Span], *, is_redone: b
 
 
 def _remedy(route: Route, stage: str, release: int, *, has_output: bool, is_redone: bool) -> str:
-    command = f"`hw stage repair {stage} --release {release} --yes`"
+    command = f"`hw stage repair {stage} --release {release} --yes` on its node"
     has_history = route.source.in_kafka or bool(route.spec.raw)
     can_recompute = has_history and bool(TARGETS[route.target.kind].recompute)
     if is_redone:

@@ -25,7 +25,7 @@ from headworks.stage.route import Route
 
 ATTEMPTS_MAX = 10  # while other instances of the stage write the journal too
 KAFKA_CHARS_MAX = 4000  # brokers limit the metadata of an offset to 4096 bytes
-CHARS_MAX = 30_000
+CHARS_MAX = 16_000
 SPANS_MAX = 40  # per partition
 _EVICTION_ORDER = ("kept", "redone", "repaired", "reported", "trial")
 

@@ -50,6 +50,8 @@ def review(spans: Sequence[Span], verdicts: Verdicts, reviewer: Reviewer) -> Rev
         if rejection is None and span.release in verdicts.untested:
             if span.release > verdicts.release and not is_same:
                 undecided.append(span)
+        elif rejection is None and verdicts.is_partial:
+            continue
         elif rejection is None or rejection.is_unchanged or is_same or not _has_effect(span, reviewer):
             kept.append(span)
         else:

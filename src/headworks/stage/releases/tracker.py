@@ -113,7 +113,7 @@ class ReleaseTracker:
             if others and not spans[-1].has_output:  # they may yet be redone
                 raise
             code = self._verdicts.code if self._verdicts else ""
-            return Verdicts(spans[-1].release, spans[-1].name, code, frozenset(others))
+            return Verdicts(spans[-1].release, spans[-1].name, code, is_partial=True)
 
     def _is_own(self, span: Span) -> bool:
         assert self._verdicts is not None

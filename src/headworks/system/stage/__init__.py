@@ -1,1 +1,1 @@
-"""The facts that the system process keeps for stages: their wiring, identity and incidents."""
+"""The facts that the system process keeps for stages: their wiring, identity, releases and incidents."""

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from headworks.core.releases.deployed_apps import newest_release
 from headworks.core.releases.stage_verdicts import verdicts_for
 from headworks.errors import NotFound
+from headworks.home import Layout
 from headworks.model.cluster.merged_response import MergedResponse
 from headworks.model.cluster.placement import may_move
 from headworks.model.releases.record_spans import VERDICTS_PATH, ReleaseJournal, SpanState, Verdicts
@@ -22,18 +23,19 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import unit_of
 from headworks.system.stage import memory
-from headworks.system.stage.release_journals import journals_in
+from headworks.system.stage.release_journals import journals_in, known_stages
 
 
 @endpoint("GET", VERDICTS_PATH)
 async def verdicts(context: ApiContext, http: Http) -> Verdicts:
     """Get the release of the calling stage, and the releases of its app that are untested or were rejected."""
     caller, state, apps = unit_of(context, http), context.controller.state, context.nodes.apps
-    cluster = apps.registry.apps.get(caller.app) if apps is not None and apps.has(caller.app) else None
+    is_clustered = apps.has(caller.app) if apps is not None else (Path(context.home) / Layout.NODE_IDENTITY).exists()
+    cluster = apps.registry.apps.get(caller.app) if apps is not None and is_clustered else None
     instance = state.instances.get(caller.instance)
     if instance is None or (response := verdicts_for(state, instance, cluster)) is None:
         raise NotFound("cannot look up the release: this unit does not belong to a deployed app")
-    return response
+    return replace(response, is_partial=is_clustered and cluster is None)
 
 
 class MovableStages(msgspec.Struct, frozen=True):
@@ -78,9 +80,10 @@ class ProcessedRecords(msgspec.Struct, frozen=True):
 
 
 class ReleaseRecords(MergedResponse, frozen=True):
-    """Response of GET /v1/release-records, oldest first."""
+    """Response of GET /v1/release-records, oldest first. `has_stages`: a known release of the app has a stage."""
 
     records: list[ProcessedRecords]
+    has_stages: bool
     schema: str = "hw.release-records/1"
 
     @classmethod
@@ -88,16 +91,21 @@ class ReleaseRecords(MergedResponse, frozen=True):
         entries = [replace(entry, node=node) for node, answer in answers.items() for entry in answer.records]
         entries.sort(key=lambda entry: entry.revision)
         newest = {(entry.stage, entry.target, entry.release, entry.began_at): entry for entry in entries}
-        return cls(sorted(newest.values(), key=lambda entry: entry.began_at))
+        return cls(
+            sorted(newest.values(), key=lambda entry: entry.began_at),
+            any(answer.has_stages for answer in answers.values()),
+        )
 
 
 @endpoint("GET", "/v1/release-records", role="viewer", query=("app",), anywhere=True)
 async def release_records(context: ApiContext, http: Http) -> ReleaseRecords:
     """List the records that each release of an app has processed in its stages."""
     stored = await asyncio.to_thread(memory.load, Path(context.home))
-    journals = journals_in(stored, http.query_params.get("app", ""))
+    app = http.query_params.get("app", "")
+    journals = journals_in(stored, app)
+    has_stages = any(name.startswith(f"{app}.") for name in known_stages(context.controller.state))
     entries = [entry for journal in journals for entry in _entries(journal)]
-    return ReleaseRecords(sorted(entries, key=lambda entry: entry.began_at))
+    return ReleaseRecords(sorted(entries, key=lambda entry: entry.began_at), has_stages)
 
 
 def _entries(journal: ReleaseJournal) -> Iterator[ProcessedRecords]:
