@@ -186,6 +186,32 @@ def test_a_node_that_cannot_catch_up_stops_the_instances_that_moved(tmp_path: Pa
     simulate(tmp_path, script)
 
 
+def test_a_node_that_has_rolled_back_alone_follows_its_placement(tmp_path: Path) -> None:
+    async def script(scenario: Scenario) -> None:
+        await scenario.deploy(1)
+        host = scenario.world.nodes[scenario.host_of("ems")]
+        request = await scenario.deploy(2, wait_s=0.0)
+        while host.system.state.deployments["shop"].rollout is None:
+            await asyncio.sleep(0.05)
+        host.power_off()
+        assert (await scenario.first.apps.registry.request(request.id, 100)).status == "done"
+        scenario.builds.wrong = {("1.2", host.name, "shop/ems")}
+        host.link.is_down = True
+        host.power_on()
+        await asyncio.sleep(OFF_S)
+        assert ("shop/ems", host.name, "1.1") in scenario.running()
+        host.link.is_down = False
+        await asyncio.sleep(OFF_S)
+        outdated = [f"shop/agent runs 1.1 on {host.name}", f"faults:outdated:shop:{host.name}"]
+        assert scenario.violations("1.2") == outdated
+
+        await scenario.first.apps.drain(scenario.host_of("ems"), draining=True)
+        await asyncio.sleep(OFF_S)
+        assert [entry for entry in scenario.running() if entry[0] == "shop/ems"] == [("shop/ems", host.name, "1.1")]
+
+    simulate(tmp_path, script)
+
+
 def test_a_node_that_cannot_stop_a_moved_instance_is_a_fault(tmp_path: Path) -> None:
     async def script(scenario: Scenario) -> None:
         await scenario.deploy(1)
