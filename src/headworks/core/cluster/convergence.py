@@ -24,7 +24,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from headworks.core.cluster.handover import all_numbers
-from headworks.core.cluster.own_assignment import common_instances, to_prepare
+from headworks.core.cluster.own_assignment import staying_instances, to_prepare
 from headworks.core.cluster.placement import matches
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster
 from headworks.model.cluster.assignments import LATER, PlacedUnit, Units, instance_names
@@ -140,7 +140,7 @@ def _doubled_fault(cluster: Cluster, app: str, node: str) -> Condition | None:
     for name, numbers in _reported_units(cluster, app, node).items():
         if name not in current.units or name not in goal.units or goal.units[name].kind != "service":
             continue
-        staying = common_instances(numbers, assignment.units.get(name, ()) if assignment is not None else ())
+        staying = staying_instances(numbers, assignment.units.get(name, ()) if assignment is not None else ())
         for number in () if staying == numbers else sorted(set(numbers or (0,)) - set(staying or ())):
             others = (other for other in cluster.nodes if other != node and cluster.lives(other))
             reported = {other: _reported_units(cluster, app, other).get(name, ()) for other in others}

@@ -184,12 +184,12 @@ def withdrawal(
     running, remaining = local_units(current), dict[str, Here]()
     for name, numbers in running.items():
         assigned = assignment.units.get(name, ()) if name in declared else None
-        if (staying := common_instances(numbers, assigned)) != ():
+        if (staying := staying_instances(numbers, assigned)) != ():
             remaining[name] = staying
     return None if remaining == running else AssignmentApplied(app, current.number, remaining, assignment.held)
 
 
-def common_instances(running: Here, assigned: Here) -> Here:
+def staying_instances(running: Here, assigned: Here) -> Here:
     """The running instances of a unit that are assigned. A unit that only one side numbers stays as it is."""
     if assigned == ():
         return ()
