@@ -56,6 +56,7 @@ nav:
       - devices/http.md
       - devices/csv.md
       - devices/live-sources.md
+      - devices/signals.md
       - devices/states.md
       - devices/labels.md
       - devices/alert-rules.md

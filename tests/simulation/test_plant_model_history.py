@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+from math import isfinite
+
 import pytest
 from msgspec.structs import replace
 
 from headworks.model.history.reports import MeasureSpec
-from support.plant_model.history import Collector, cells_by_key, declares_interval, key_of, record_of
+from support.plant_model.history import Collector, cells_by_key, declares_interval, key_of, lines_by_key, record_of
 from support.plant_model.plant import generate
 from support.sizes import seeds, size
 
@@ -22,19 +25,23 @@ def test_totals_are_true_or_marked_and_do_not_change(first):
     plants = [generate(seed, DURATION_S) for seed in range(first, min(first + BATCH, SEEDS.stop))]
     collectors, edition = list(map(Collector, plants)), 1 + first // BATCH % 2
 
-    def report(until_s, measure):
-        sources = [source for collector in collectors for source in collector.run_until(until_s)]
+    def history_until(until_s):
         records = [record_of(plant, item) for plant in plants for item in plant.records if item.stored_s <= until_s]
-        return cells_by_key(records, sources, [measure], until_s, edition)
+        return records, [source for collector in collectors for source in collector.run_until(until_s)]
 
-    earlier, final = report(HALFWAY_S, INFERRED), report(DURATION_S, INFERRED)
-    held_forever = report(DURATION_S, replace(INFERRED, follows_signal=False))
+    earlier = cells_by_key(*history_until(HALFWAY_S), [INFERRED], HALFWAY_S, edition)
+    history = history_until(DURATION_S)
+    final, lines = cells_by_key(*history, [INFERRED], DURATION_S, edition), lines_by_key(*history, DURATION_S)
+    held_forever = cells_by_key(*history, [replace(INFERRED, follows_signal=False)], DURATION_S, edition)
+    assert len(lines) > len(plants)
     for plant in plants:
         for device in plant.devices:
             key = key_of(plant, device.key)
             assert_true_or_marked(plant, device, final[key])
             assert_covered_while_working(plant, device, final[key])
             assert_unchanged(plant, earlier[key], final[key])
+            if key in lines and "rssi" not in device.invalid_fields:
+                assert_line_agrees(plant, lines[key], final[key])
             if not plant.source.interval_s:
                 assert_true_or_marked(plant, device, held_forever[key])
 
@@ -44,7 +51,7 @@ def seconds_of(start_s):
 
 
 def is_undetectable(plant, device, start_s):
-    """Nothing shows that an MQTT device has died if it reports only changes, and a null beside other fields is skipped."""
+    """Nothing reveals the death of an MQTT device that reports only changes. A null beside a value is skipped."""
     source = plant.source
     if source.protocol != "mqtt" or source.interval_s:
         return False
@@ -99,3 +106,12 @@ def assert_unchanged(plant, earlier, final):
     for start_s, cell in earlier.items():
         if start_s + CELL_S <= settled_s and "unknown" not in cell["notes"]:
             assert cell == final[start_s], plant.seed
+
+
+def assert_line_agrees(plant, points, cells):
+    """The line of a sampled signal ends at its last sample, which a report holds until it is overdue."""
+    drawn = [(start, end) for (start, left), (end, right) in pairwise(points) if isfinite(left) and isfinite(right)]
+    for start_s, cell in cells.items():
+        drawn_s = sum(max(0, min(end, start_s + CELL_S) - max(start, start_s)) for start, end in drawn)
+        held_s = cell["coverage"] * CELL_S - drawn_s
+        assert -0.1 < held_s < (2 * OVERDUE_S if plant.source.interval_s else 0.1), (plant.seed, cell)

@@ -113,21 +113,22 @@ class CollectionRecorder:
         has_stepped = abs(offset_ms - self._clock_offsets_ms.get(name, offset_ms)) >= CLOCK_STEP_MS_MIN
         self._heard_s[name], self._clock_offsets_ms[name] = now_s, offset_ms
         if status.outage:
-            if source is not None:
+            if source is not None and source.is_open:
+                last = source.spans[-1]
+                if is_same and not has_stepped and sent_ms - last.end_ms <= FROZEN_S * 1000:  # reported at once
+                    source.spans[-1] = replace(last, end_ms=max(last.end_ms, sent_ms))
                 self._close(source, now_ms)
             return
         if source is None or not is_same:
             span = Span(_wall_ms(status.connected_s, offset_ms), sent_ms, status.recovery)
-            source = self._begin(name, span, connection, now_ms)
+            self._begin(name, span, connection, now_ms)
         elif has_stepped:  # the skipped time was not collected; for example, the machine has booted with an old time
-            source = self._begin(name, Span(sent_ms, sent_ms, "values"), connection, now_ms)
+            self._begin(name, Span(sent_ms, sent_ms, "values"), connection, now_ms)
         else:
             last = source.spans[-1]
             revision = last.revision if source.is_open else self.log.next_revision(now_ms)
             source.spans[-1] = replace(last, end_ms=max(last.end_ms, sent_ms), revision=revision)
             source.is_open = True
-        if status.is_stopped:
-            self._close(source, now_ms)
 
     def close_silent(self, now_s: float, now_ms: int) -> None:
         """End the spans of the stages that no longer report."""
@@ -174,13 +175,12 @@ class CollectionRecorder:
         if len(current) > ENROLLED_KEYS_MAX:
             del self._enrolments[source.name]
 
-    def _begin(self, name: str, span: Span, connection: str, now_ms: int) -> CollectingSource:
+    def _begin(self, name: str, span: Span, connection: str, now_ms: int) -> None:
         source = self.log.sources.setdefault(name, CollectingSource(name))
         self._close(source, now_ms)
         self._enrolled_ms.setdefault(name, span.start_ms)
         source.spans.append(replace(span, revision=self.log.next_revision(now_ms)))
         source.is_open, source.connection = True, connection
-        return source
 
     def _close(self, source: CollectingSource, now_ms: int) -> None:
         if source.is_open:

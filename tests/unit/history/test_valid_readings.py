@@ -1,0 +1,255 @@
+"""Reports count only valid readings, and keep the last state of a signal beyond retention."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC
+
+import pytest
+
+from headworks.connectors.parquet.runtime import maintenance
+from headworks.errors import Unavailable
+from headworks.historian.reports.running import finished
+from headworks.history.files import last_states
+from headworks.history.files.row_groups import ANY_TIME
+from headworks.history.reports.computing import Expiry, History, compute
+from headworks.history.reports.periods import Calendar
+from headworks.history.reports.readings import StoredDays
+from headworks.model.cluster.origin import NODE_HEADER
+from headworks.signals.labels import TopicLabels
+from headworks.stage.transforms.fields import Interpreter
+from headworks.streams.log.record_batch import Record
+from support.history import START_MS, at, row, rows_of
+from support.reports import DAY, HOUR, MINUTE, MemoryCache, measure, objects, report_of
+from support.spans import sampled, source
+
+QUARTER = 15 * MINUTE
+
+
+def reading(hour, key="a", **fields):
+    return {"key": key, "time": START_MS + round(hour * HOUR), **fields}
+
+
+def result_of(history, spec, days=(0, 1), *sources, cache=None, **settings):
+    snapshot, calendar, report = history.snapshot(), Calendar(UTC), report_of(spec, **settings)
+    expiry = Expiry(snapshot.complete_from_ms(), snapshot.last_states())
+    stored = History(StoredDays(snapshot, [], ANY_TIME), [], TopicLabels(), cache, sources=sources, expiry=expiry)
+    starts = calendar.starts(report.per, range(*map(at, days)))
+    return finished(compute(report, calendar, starts, stored, now_ms=at(20), scratch=history.path.parent))
+
+
+def cells(history, spec, *arguments, **settings):
+    rows = objects(result_of(history, spec, *arguments, **settings).cells)
+    return [(cell[spec.name], cell["coverage"], cell["notes"]) for cell in rows]
+
+
+@pytest.mark.parametrize("edition", [1, 2])
+@pytest.mark.parametrize(
+    "invalid",
+    [
+        {"v": 9999, "quality": "bad"},
+        {"v": 9999, "quality": "Bad"},
+        {"v": 9999, "Quality": "BadSensorFailure"},
+        {"v": None, "quality": "Bad"},
+        {"v": "OVER"},
+        {"v": "unavailable"},
+        {"v": "unavailable", "rssi": -65},
+        {"v": None},
+    ],
+    ids=json.dumps,
+)
+def test_an_invalid_reading_ends_a_value(history, edition, invalid):
+    history.stage.edition = edition
+    history.archive(reading(0, v=10))
+    history.archive(reading(6, **invalid), reading(12, v=10))
+    assert cells(history, measure("integral")) == [(180, 0.75, "")]
+    history.archive(reading(48, v=10))
+    history.maintain()
+    assert cells(history, measure("integral")) == [(180, 0.75, "")]
+
+
+def test_a_message_without_the_field_ends_nothing(history):
+    history.archive(reading(0, v=10), reading(6, rssi="unavailable", battery=3), reading(7, v=None, battery=3))
+    assert cells(history, measure("integral")) == [(240, 1, "")]
+
+
+def test_fields_mark_the_values_that_they_turn_into_null():
+    payloads = [b'{"a":1,"b":2}', b'{"a":"unknown","b":-999}', b'{"a":null,"b":2}', b'{"a":"OVER"}']
+    interpreter = Interpreter({"a": "float", "b": "float null=-999"}, UTC, lambda *_: None)
+    results, _, _ = interpreter.apply([Record(b"k", payload, (), START_MS) for payload in payloads])
+    assert [dict(record.headers).get("hw-invalid") for record in results] == [None, b'["a","b"]', None, b'["a"]']
+
+
+def test_one_failed_register_of_a_polled_device_leaves_the_others_valid(history):
+    history.archive(reading(0, v=10, w=1, quality="good"), reading(6, v=20, w=None, quality="bad"))
+    poller = source((at(0), at(2)), timing=sampled(6 * 3600), marks_nulls=True)
+    assert cells(history, measure("integral"), (0, 1), poller) == [(420, 1, "")]
+    assert cells(history, measure("integral", "w"), (0, 1), poller) == [(6, 0.25, "")]
+
+
+def test_a_measure_can_test_the_quality_itself(history):
+    history.archive(reading(0, v=10, quality="good"), reading(6, v=0, quality="bad"))
+    assert cells(history, measure("time_in", "quality = 'bad'")) == [(18, 1, "")]
+
+
+def test_an_uncertain_value_counts_with_a_note(history):
+    history.archive(reading(0, v=10), reading(30, v=20, quality="UncertainSubNormal"), reading(48, v=10))
+    assert cells(history, measure("max"), (0, 3)) == [(10, 1, ""), (20, 1, "uncertain readings"), (10, 1, "")]
+
+
+def test_the_last_of_simultaneous_readings_is_held(history):
+    history.archive(*(reading(0, v=value) for value in (1, 0, 1, 0)))
+    assert cells(history, measure("time_in")) == [(0, 1, "")]
+
+
+@pytest.mark.parametrize("spec", [measure("integral"), measure("integral", follows_signal=True)])
+def test_downtime_is_not_measured(history, spec):
+    history.archive(reading(0, v=36), reading(12 + 23 / 60, v=36))
+    subscription, cache = source((at(0), at(0.5)), (at(0.5) + 23 * MINUTE, at(2))), MemoryCache()
+    assert cells(history, spec, (0, 1), cache=cache)[0][:2] == (864, 1)
+    outage = cells(history, spec, (0.5, 0.5 + 1 / 48), subscription, per="10m", cache=cache)
+    assert outage == [(None, 0, ""), (None, 0, ""), (4.2, 0.7, "")]
+    assert cells(history, spec, (0, 1), subscription, cache=cache) == [(850.2, 0.984, "")]
+
+
+def test_events_are_missing_only_during_an_outage(history):
+    history.archive(reading(0, v=5), reading(20, v=5))
+    webhook = source((at(0), at(0.25)), (at(0.5), at(2)))
+    assert cells(history, measure("sum", follows_signal=True), (0, 1), webhook) == [(10, 0.75, "")]
+
+
+def test_without_hold_a_sample_lasts_until_it_is_overdue(history):
+    history.archive(*(reading(hour, v=2) for hour in range(10)))
+    spec = measure("integral", follows_signal=True)
+    assert cells(history, spec, (0, 1), source((at(0), at(2)), timing=sampled(3600))) == [(22.5, 0.4687, "")]
+    assert cells(history, spec) == [(48, 1, "unknown interval")]
+    assert "set `hold`" in result_of(history, spec).warnings[0]
+
+
+def test_a_cell_does_not_depend_on_the_range_across_a_restart_at_midnight(history):
+    history.archive(reading(23.9, v=1), reading(24.05, v=1))
+    poller = source((at(0), at(1) - MINUTE), (at(1) + MINUTE, at(2)), timing=sampled(600))
+    spec, first_day = measure("integral", follows_signal=True), [(0.1, 0.0041, "")]
+    assert cells(history, spec, (0, 1), poller) == cells(history, spec, (0, 2), poller)[:1] == first_day
+
+
+# --- interval totals
+
+
+def quarters(numbers, value=25):
+    return [{"key": "a", "time": START_MS + number * QUARTER, "v": value} for number in numbers]
+
+
+def test_a_missing_interval_lowers_the_coverage_or_is_noted(history):
+    history.archive(*quarters(number for number in range(97) if number % 3 != 2))
+    meter = source((at(0), at(2)), timing=sampled(900))
+    assert cells(history, measure("sum", interval_s=900.0)) == [(1600, 0.6666, "")]
+    assert cells(history, measure("sum", follows_signal=True), (0, 1), meter) == [(1600, 0.6666, "")]
+    ((value, coverage, notes),) = cells(history, measure("sum", hold_s=2700.0), (0, 1), meter)
+    assert (value, coverage) == (1600, 1) and notes.startswith("skipped interval 32 times from ")
+
+
+def test_a_repeated_event_is_noted(history):
+    history.archive(*2 * [reading(1, v=800), reading(2, v=900)], reading(30, v=1), reading(30, v=2))
+    (value, _, notes), second = cells(history, measure("sum"), (0, 2))
+    assert value == 3400 and notes.startswith("repeated reading 2 times from ") and second == (3, 1, "")
+    assert "--deduplicate" in result_of(history, measure("sum")).warnings[-1]
+
+
+@pytest.mark.parametrize("jitter_ms", [-2000, 0, 2000])
+def test_a_total_that_is_stamped_at_its_end_belongs_to_the_earlier_period(history, jitter_ms):
+    history.archive(*(item | {"time": item["time"] + jitter_ms} for item in quarters(range(-3, 200), value=1)))
+    history.archive({"key": "a", "time": at(1) + jitter_ms, "w": 40}, {"key": "a", "time": at(1) - QUARTER, "w": 60})
+    assert cells(history, measure("sum", interval_s=900.0, stamped="end"), (0, 2)) == [(96, 1, "")] * 2
+    assert [cell[0] for cell in cells(history, measure("sum", "w", interval_s=900.0, stamped="end"))] == [100]
+
+
+def test_a_daily_total_cannot_be_divided_among_hours(history):
+    history.archive(reading(0, v=240), reading(24, v=240))
+    spec = measure("sum", interval_s=86_400.0)
+    assert cells(history, spec) == [(240, 1, "")]
+    assert {notes for _, _, notes in cells(history, spec, per="6h")} == {"interval spans periods"}
+
+
+# --- retention
+
+
+@pytest.fixture
+def fans(history):
+    """The first fan was switched on long ago. The topic has deleted what the archive has."""
+    history.archive(row("fan-1", 0, on=False), row("fan-1", 1, on=True), row("fan-1", 2, rssi=-60))
+    history.archive(row("fan-2", 3, on=False))
+    history.archive(row("fan-2", 17, on=True), row("fan-2", 18, on=False))
+    history.cluster.delete_records({(history.topic, 0): history.count})
+    return history
+
+
+def run_hours(history, *sources):
+    result = result_of(history, measure("time_in", '"on"'), (12, 19), *sources, per="total", by=())
+    (cell,) = objects(result.cells)
+    return cell["time_in"], cell["coverage"]
+
+
+def test_retention_keeps_the_last_state_of_each_signal(fans):
+    assert run_hours(fans) == (192, 1)
+    for retention in ("17.5d", "10d"):
+        fans.maintain(f"retention={retention}")
+        assert run_hours(fans) == (192, 1)
+    assert len(fans.storage.list_files()) == 1
+    kept = [(item["key"], (item["time"] - START_MS) // DAY) for rows in states_of(fans) for item in rows_of(rows)]
+    assert sorted(kept) == [("fan-1", 1), ("fan-1", 2), ("fan-2", 3)]
+    assert cells(fans, measure("time_in", '"on"'), (1, 2)) == []
+
+
+def states_of(history):
+    return last_states.read_last_states(history.storage, 0)
+
+
+@pytest.mark.parametrize("content", [b"", b"\x93damaged"])
+def test_a_lost_state_lowers_the_coverage(fans, content):
+    fans.maintain("retention=10d")
+    fans.storage.write_states(content)
+    subscription = source((at(0), at(20)), keys=("fan-1", "fan-2"))
+    assert run_hours(fans, subscription) == (24, 0.1428)
+    warnings = result_of(fans, measure("time_in", '"on"'), (12, 19), subscription).warnings
+    assert "the last readings of 1 device, such as fan-1, have expired" in warnings
+
+
+def test_states_that_an_older_version_has_not_updated_are_ignored(fans):
+    fans.maintain("retention=17.5d")
+    outdated = fans.storage.read_states()
+    fans.maintain("retention=10d")
+    fans.storage.write_states(outdated)
+    assert fans.snapshot().last_states() is None
+
+
+def test_an_archive_of_other_records_keeps_nothing(fans, monkeypatch):
+    fans.maintain("retention=17.5d")
+    monkeypatch.setattr(maintenance, "_has_signals", lambda: False)
+    fans.maintain("retention=10d")
+    assert not fans.storage.read_states()
+
+
+def test_files_wait_for_the_states_of_an_unreachable_bucket_but_not_for_ever(fans, monkeypatch):
+    def fail(_):
+        raise Unavailable("the bucket is full")
+
+    monkeypatch.setattr(fans.storage, "write_states", fail)
+    monkeypatch.setattr(maintenance, "STATE_ATTEMPTS_MAX", 2)
+    with pytest.raises(Unavailable):
+        fans.maintain("retention=10d")
+    assert len(fans.storage.list_files()) == 3
+    monkeypatch.setattr(maintenance, "STATE_ATTEMPTS_MAX", 1)
+    fans.maintain("retention=10d")
+    assert len(fans.storage.list_files()) == 1
+
+
+def test_states_survive_changes_of_type_and_are_bounded(history, monkeypatch):
+    monkeypatch.setattr(last_states, "ROWS_MAX", 4)
+    history.archive(row("old", 0, v=1), row("a", 1, v=1), row("b", 1.5, v=1), row(None, 1.6, v=1))
+    history.archive(row("b", 2, v=1.5), row("c", 3, v=2.5, origin="north"), row("c", 4, v=3.5, origin="south"))
+    history.archive(row("d", 19, v=1))
+    history.maintain("retention=10d")
+    kept = [item for rows in states_of(history) for item in rows_of(rows)]
+    assert sorted((item["key"], item["v"]) for item in kept) == [("a", 1), ("b", 1.5), ("c", 2.5), ("c", 3.5)]
+    assert {json.loads(item["headers"])[NODE_HEADER] for item in kept if item["key"] == "c"} == {"north", "south"}
