@@ -170,6 +170,7 @@ class AppShape(TypedDict):
     addresses: list[str]
     urls: dict[str, list[str]]
     traffic: dict[str, Traffic]
+    untested: list[str]
 
 class Apps(TypedDict):
     apps: list[AppShape]
@@ -758,6 +759,7 @@ class Platform(TypedDict):
     conditions: list[Condition]
     redundancy: Redundancy | None
     fault_tolerance: FaultTolerance | None
+    untested: list[str]
     schema: str
     node: NotRequired[str]
     unreachable: NotRequired[list[Unreachable]]

@@ -10,7 +10,9 @@ import json
 import re
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
+
+import msgspec
 
 from headworks.model.signals.device_values import PLACEHOLDERS
 
@@ -32,7 +34,7 @@ _BAD, _UNCERTAIN = re.compile(BAD_PATTERN), re.compile(UNCERTAIN_PATTERN)
 _QUALITY_CHARS_MAX = 200
 
 
-class Timing(NamedTuple):
+class Timing(msgspec.Struct, frozen=True, array_like=True):
     """The kind of a signal. A sampled one has an interval, and is overdue `hold_s` after a reading."""
 
     kind: SignalKind
