@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from headworks.model.signals.device_readings import FROZEN_S
 from headworks.model.signals.spans import CollectingSource, CollectingSources, Enrolment, Span
 from headworks.model.signals.validity import Recovery, Timing
+from headworks.model.stage.specs import SHARED
 from headworks.signals.collection_topics import TopicGraph
 from headworks.signals.intervals import TOLERANCE
 from headworks.signals.states import StageDevices
@@ -59,6 +60,16 @@ class CollectionLog(msgspec.Struct):
             )
             for source in self.sources.values()
         ]
+
+    def of_edge_node(self, changes: CollectingSources, node: str, writable: Iterable[str]) -> CollectingSources:
+        """An edge node can speak only for itself, and for the shared topics that it may write or once could."""
+        allowed = {f"{SHARED}:{topic}" for topic in writable}.union(*(item.topics for item in self.sources.values()))
+        sources = [
+            replace(source, topics={name: source.topics[name] for name in allowed & {*source.topics}}, origin=node)
+            for source in changes.sources
+            if not source.is_load
+        ]
+        return CollectingSources(sources, changes.revision)
 
     def merge(self, changes: CollectingSources) -> None:
         """Update a copy. It keeps what the node has lost, because the node's records have been delivered too."""

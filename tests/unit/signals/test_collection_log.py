@@ -146,6 +146,17 @@ def test_a_server_keeps_the_spans_of_a_node_that_was_replaced():
     assert [(span.start_ms, span.end_ms) for span in copy.sources["main/in readings"].spans] == [(100_000, 160_000)]
 
 
+def test_an_edge_node_speaks_only_for_its_own_topics():
+    topics = {"shared:readings": "copied", "shared:payroll": "copied"}
+    claimed = [replace(source((0, 9)), topics=topics, origin="south"), source((0, 9), name="load", is_load=True)]
+    copy = CollectionLog()
+    for writable in (["readings"], []):
+        copy.merge(copy.of_edge_node(CollectingSources(claimed, 1), "north", writable))
+        assert [(item.topics, item.origin) for item in copy.sources.values()] == [
+            ({"shared:readings": "copied"}, "north")
+        ]
+
+
 def test_the_limit_drops_the_shortest_spans_and_hides_no_outage(monkeypatch):
     monkeypatch.setattr(collection_log, "SPANS_MAX", 10)
     lengths = [1, 50, 50, 2, 50, 50, 3, 50, 50, 50, 1]

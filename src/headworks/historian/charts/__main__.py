@@ -13,7 +13,6 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
@@ -39,6 +38,7 @@ from headworks.signals.timelines import Timeline, Timelines
 
 SLICE_S, ABANDONED_S = 1.0, 20.0
 SCANS_MAX = 8
+REUSE_FACTOR, REUSE_S_MAX = 20, 30.0  # of the time that fetching a topic's timelines has taken
 ATTEMPTS_MAX = 5  # of a scan whose files are merged meanwhile
 Response = dict[str, Any]
 
@@ -50,6 +50,7 @@ class Charts:
         self._client, self._zone = Client(home).at_once(), parse_zone(zone)
         self._secrets = KnownSecrets(home, lambda: stored_units(home))
         self._cache = ExtractCache()
+        self._recent = dict[str, tuple[Timelines, float]]()  # by topic, with the time at which they are outdated
         self._scans: dict[ChartRequest, tuple[Iterator[Response], float]] = {}
 
     def respond(self, line: bytes) -> Response:
@@ -100,7 +101,7 @@ class Charts:
     def _draw(self, request: ChartRequest, period: range, archive: ParquetArchive | None) -> Iterator[Response]:
         """A scan may be abandoned, so it holds no lock on the archive, and starts again if a file vanishes."""
         end_ms = min(period.stop, request.visible.stop, round(time.time() * 1000))
-        timelines = self._timelines(request)
+        timelines = self._timelines(request.topic if request.selection.fields else "")
         marking_keys = frozenset(timelines.null_marking_keys)
         for attempt in range(1, ATTEMPTS_MAX + 1):
             downsampler, warnings = Downsampler(request.visible), [archive.warning] if archive else []
@@ -115,14 +116,16 @@ class Charts:
         result = downsampler.result(_timeline_of(request, timelines), end_ms)
         yield result | {"warning": "; ".join(filter(None, warnings))}
 
-    def _timelines(self, request: ChartRequest) -> Timelines:
-        """A chart of a topic needs only the broker, so it does without them while the system process is down."""
-        if request.topic and request.selection.fields:
+    def _timelines(self, topic: str) -> Timelines:
+        """Those of a large plant are reused for a while. A chart does without them while the system process is down."""
+        started_at = time.monotonic()
+        self._recent = {name: entry for name, entry in self._recent.items() if entry[1] > started_at}
+        if topic and topic not in self._recent:
             with suppress(Unavailable):
-                pattern = request.selection.key or "*"
-                sources = collecting_sources(self._client, request.topic)
-                return Timelines(sources, request.topic, selects=lambda key: fnmatchcase(key, pattern))
-        return Timelines()
+                timelines = Timelines(collecting_sources(self._client, topic), topic)
+                reuse_s = min(REUSE_S_MAX, REUSE_FACTOR * (time.monotonic() - started_at))
+                self._recent[topic] = timelines, started_at + reuse_s
+        return self._recent[topic][0] if topic in self._recent else Timelines()
 
     def _extracts(
         self,

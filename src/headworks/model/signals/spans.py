@@ -6,7 +6,7 @@ Times are Unix milliseconds on the clock of the source's node, like those of its
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -16,13 +16,14 @@ PATH, NODES_PATH, KEEPS_STATES_PATH = "/v1/signals/spans", "/v1/nodes/spans", "/
 # How a source's records reach a topic: unchanged; each as one record, possibly with another key; or in any other way.
 Derivation = Literal["copied", "mapped", "reduced"]
 DERIVATIONS: tuple[Derivation, ...] = ("copied", "mapped", "reduced")
+_Time = Annotated[int, msgspec.Meta(ge=-(2**53), le=2**53)]
 
 
 class Span(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A period of uninterrupted collection. `recovery` concerns the outage before it."""
 
-    start_ms: int
-    end_ms: int
+    start_ms: _Time
+    end_ms: _Time
     recovery: Recovery = "none"
     revision: int = 0
 
@@ -33,7 +34,7 @@ class Enrolment(msgspec.Struct, frozen=True, array_like=True):
     Of two enrolments of a key at the same time, the higher `revision` applies.
     """
 
-    from_ms: int
+    from_ms: _Time
     timing: Timing | None
     keys: list[str]
     revision: int = 0

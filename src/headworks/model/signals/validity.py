@@ -10,7 +10,7 @@ import json
 import re
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 
@@ -32,14 +32,15 @@ UNCERTAIN_PATTERN = rf"^\s*(?i:uncertain|questionable|suspect|doubtful){_CAUSE}$
 OUTAGE_MARKERS = PLACEHOLDERS | {"bad", "bad input", "comm fail", "i/o timeout", "intf shut", "no data", "scan off"}
 _BAD, _UNCERTAIN = re.compile(BAD_PATTERN), re.compile(UNCERTAIN_PATTERN)
 _QUALITY_CHARS_MAX = 200
+_Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e10)]
 
 
 class Timing(msgspec.Struct, frozen=True, array_like=True):
     """The kind of a signal. A sampled one has an interval, and is overdue `hold_s` after a reading."""
 
     kind: SignalKind
-    interval_s: float = 0.0
-    hold_s: float = 0.0
+    interval_s: _Seconds = 0.0
+    hold_s: _Seconds = 0.0
 
 
 ON_CHANGE, UNKNOWN = Timing("on_change"), Timing("unknown")

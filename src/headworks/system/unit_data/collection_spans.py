@@ -15,6 +15,7 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from headworks.errors import Unavailable
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.cluster.fleet import CheckIn
@@ -29,6 +30,7 @@ from headworks.system.context import SystemContext
 
 SAVE_INTERVAL_S = 60.0
 SETTLING_S = 3.0  # from the start of a span to its first save, in which a source delivers its first readings
+REST_FACTOR = 50  # requests examine the devices for at most this fraction of the time
 FETCH_S, RETRY_S = 120.0, 30.0
 OWN, ALIVE = "@own", "@alive"  # no node has such a name
 T = TypeVar("T")
@@ -46,6 +48,7 @@ class CollectionSpans:
         self._saved = {name: log.revision for name, log in self._logs.items()}
         self._saved_alive = dict[str, int]()
         self._recorder = CollectionRecorder(self._logs.setdefault(OWN, CollectionLog()), self._now_ms())
+        self._enrol_at_s = 0.0
         self._rejected = dict[str, int]()  # by node: the revision that it did not deliver
         self._saving, self._changed = asyncio.Lock(), asyncio.Event()
         context.nodes.own_status.spans_revision = lambda: self._recorder.log.revision
@@ -65,7 +68,7 @@ class CollectionSpans:
     async def save(self) -> None:
         """Store all changes durably. After an error, the next call tries again."""
         async with self._saving:
-            self._refresh()
+            self._refresh(is_urgent=True)
             changed = {name: log for name, log in self._logs.items() if log.revision != self._saved.get(name, 0)}
             alive = {name: log.alive_ms for name, log in self._logs.items() if log.alive_ms}
             revisions = {name: log.revision for name, log in changed.items()}
@@ -119,10 +122,13 @@ class CollectionSpans:
         spec, location = self._context.controller.state.spec, topic_location.read(Path(self._context.home))
         return TopicGraph(spec.units.values() if spec else (), shares_topics=location.role != "own")
 
-    def _refresh(self) -> None:
-        self._recorder.close_silent(self._devices.clock(), self._now_ms())
-        if self._recorder.log.sources:
+    def _refresh(self, *, is_urgent: bool = False) -> None:
+        """Frequent charts must not keep the process busy with a large plant's devices."""
+        started_s = self._devices.clock()
+        self._recorder.close_silent(started_s, self._now_ms())
+        if self._recorder.log.sources and (is_urgent or started_s >= self._enrol_at_s):
             self._recorder.enrol(self._devices.stages, self._graph(), self._now_ms())
+            self._enrol_at_s = started_s + REST_FACTOR * (self._devices.clock() - started_s)
 
     async def _save_regularly(self) -> None:
         """A change is saved early, unless the previous save was early too."""
@@ -155,9 +161,12 @@ class CollectionSpans:
                 announced[node] = check_in.spans_revision
 
         async def receive(node: str, changes: CollectingSources) -> None:
-            origin = node if members and members.is_edge(node) else ""
-            changes.sources = [replace(source, origin=origin, is_load=False) for source in changes.sources]
-            self._logs[node].merge(changes)
+            log, apps = self._logs[node], self._context.nodes.apps
+            if members and members.is_edge(node):
+                if apps is None or not apps.edges.is_known:
+                    raise Unavailable("the permissions of edge nodes are not known yet")
+                changes = log.of_edge_node(changes, node, apps.edges.of(node).write)
+            log.merge(changes)
 
         errors = await self._exchange.send(requests, CollectingSources, receive, FETCH_S) if requests else {}
         self._rejected |= {node: announced[node] for node, error in errors.items() if is_rejection(error)}
