@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
 from headworks.connector_api.registry import parse_address
 from headworks.core.apply_config import with_derived
@@ -26,11 +27,13 @@ from headworks.core.releases.stage_verdicts import verdicts_for
 from headworks.errors import Error
 from headworks.model import codec
 from headworks.model.digests import run_digest
+from headworks.model.events import Requested
 from headworks.model.releases.record_spans import Verdicts
 from headworks.model.releases.releases import Release
+from headworks.model.scheduling.triggers import Manual
 from headworks.model.specs import Ready
 from headworks.model.stage.specs import StageSpec, group_of
-from headworks.model.state import State
+from headworks.model.state import Request, State
 from headworks.stage import assemble, delivery, incidents
 from headworks.stage.databases.tables import TableTarget
 from headworks.stage.delivery import Delivery
@@ -59,10 +62,14 @@ class Case(NamedTuple):
     is_exact: bool = False
     options: str = ""
     fails: bool = True
+    is_late: bool = False  # the service with the smoke test starts only after the deployment
 
 
 CASES = {
     "drops everything": Case({"clean": ("raw", NOTHING), "store": ("clean", "")}, is_exact=True),
+    "fails after the deployment": Case(
+        {"clean": ("raw", NOTHING), "store": ("clean", "")}, is_exact=True, is_late=True
+    ),
     "both drop everything": Case({"clean": ("raw", NOTHING), "store": ("clean", NOTHING)}, is_exact=True),
     "inserts a filter": Case({"clean": ("raw", NOTHING), "store": ("clean", "")}, {"store": ("raw", "")}, True),
     "changes no stage": Case(CHAIN, is_exact=True),
@@ -117,7 +124,8 @@ class World:
             for name, (source, sql) in stages.items()
             for spec in [StageSpec(source, (targets[name],), sql, wiring=wiring)]
         ]
-        return release(number, [*units, service("api", 2, ready=Ready("spawned"), healthy_for_s=0.5, smoke=SMOKE)])
+        api = service("api", 2, ready=Ready("spawned"), healthy_for_s=0.5, smoke=SMOKE)
+        return release(number, [*units, replace(api, triggers=(Manual(),)) if self._case.is_late else api])
 
     def state(self) -> State:
         return with_derived(codec.decode_state(sorted(self.machine.store.items())))
@@ -145,7 +153,12 @@ class World:
             if machine.t >= due_at and f"/request/{event.request.id}" not in machine.store:
                 machine.mail.append(event)
         if machine.until == 2e6 and json.loads(machine.store.get("/request/d2", "{}")).get("ended_at"):
-            machine.until = machine.t + 2 * QUIET_S
+            deployment = self.state().deployments["shop"]
+            if self._case.is_late and "/request/start" not in machine.store:
+                machine.mail.append(Requested(Request("start", "start", ("shop/api",), "pat", machine.wall)))
+            elif deployment.rollout is None and (deployment.current == 1 or not self._case.is_late):
+                machine.until = machine.t + 2 * QUIET_S
+        assert machine.t < self._deploy_at + 300, "the deployment never ends"
         if machine.t < machine.until - QUIET_S:
             self._produce(self.chance.randint(1, 3))
         living = [process.run for process in machine.processes if process.ended_at is None]

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from urllib.request import urlopen
 
 import psycopg
 import pytest
@@ -16,9 +18,10 @@ from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, KafkaClient
 from support.cli import Site, site
 from support.machines import machines, power_off
+from support.ports import free_port
 from support.postgresql import postgresql
-from support.stages import produce
-from support.waiting import wait_for
+from support.stages import produce, values
+from support.waiting import TIMEOUT_S, wait_for
 
 APP = """
 version: 2
@@ -27,7 +30,7 @@ release: "{release}"
 topics: {{readings: {{}}, clean: {{}}}}
 stages:
   clean:
-    from: readings
+    from: {source}
     sql: {sql}
     to: {to}
     {node}
@@ -36,7 +39,7 @@ stages:
       smoke: [{{exec: [sh, -c, "until [ -e {verdict} ]; do sleep 0.05; done; grep -q good {verdict}"], timeout: 5m}}]
   store:
     from: clean
-    to: "{database}?table=readings"
+    to: "{database}?table={table}"
     {store}
     upgrade: {{healthy_for: 100ms}}
 """
@@ -67,7 +70,7 @@ class Plant:
     def __init__(self, here: Site, database: str) -> None:
         self.here, self._database, self._count = here, database, 0
         self.source = here  # the node whose topic gets the readings
-        self.settings = {"to": "clean", "node": "", "store": ""}
+        self.settings = {"source": "readings", "to": "clean", "node": "", "store": "", "table": "readings"}
 
     def read(self, count: int) -> None:
         """Produce readings, and wait until the stage `clean` has consumed them."""
@@ -210,3 +213,29 @@ def test_a_stage_that_moves_during_a_rejected_release_is_repaired_on_its_new_nod
         plant.read(10)
         run_printed_repair(second)
         plant.await_every_reading_once()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("table", ["readings", "readings&upsert=n"])
+def test_a_live_source_is_repaired_from_its_raw_payloads(table: str) -> None:
+    """A recompute cannot correct the second table, so the topic gets the missing results."""
+    port = free_port()
+
+    def post(*numbers: int) -> None:
+        body = json.dumps([{"n": n, "level": n, "quality": "good"} for n in numbers]).encode()
+        wait_for(lambda: urlopen(f"http://127.0.0.1:{port}/in", body, TIMEOUT_S).read())
+
+    with site() as here, postgresql() as server:
+        here.up()
+        plant = Plant(here, server.url("postgres"))
+        plant.settings |= {"source": "webhook:/in", "table": table}
+        plant.settings["node"] = f'raw: readings\n    listen: {{http: "tcp://127.0.0.1:{port}"}}'
+        with plant.deploying("v1", GOOD, "good"):
+            post(1, 2)
+        with plant.deploying("v2", TYPO, "bad"):
+            post(3, 4)
+        post(5)
+        run_printed_repair(here)
+        wait_for(lambda: plant.rows() == [(n, n) for n in range(1, 6)], "each row once")
+        in_topic = {value["n"] for value in values(Client(here.home).platform()["bootstrap"], "clean")}
+        assert in_topic == ({1, 2, 3, 4, 5} if "upsert" in table else {1, 2, 5})
