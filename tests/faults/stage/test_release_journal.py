@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from headworks.connector_api.registry import shown_address
 from headworks.errors import Conflict, Unavailable
-from headworks.model.releases.record_spans import Rejection, ReleaseJournal, Span, Verdicts, parse_journal
+from headworks.model.releases.record_spans import Rejection, ReleaseJournal, ReleaseSpan, Verdicts, parse_journal
 from headworks.model.stage.home import StageHome
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import StageSpec
@@ -300,7 +300,9 @@ def test_each_record_of_a_topic_with_several_writers_has_its_release(app: App) -
 
 def test_a_full_journal_keeps_the_rollback_point_and_the_reported_spans() -> None:
     spans = [
-        Span(release, f"v{release}", "", "raw", number, Position(hash((release, number)) % 10**9), release, state=state)
+        ReleaseSpan(
+            release, f"v{release}", "", "raw", number, Position(hash((release, number)) % 10**9), release, state=state
+        )
         for release, state in enumerate(["reported", *["kept"] * 30, "trial"])
         for number in range(32)
     ]

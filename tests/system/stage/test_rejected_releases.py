@@ -99,7 +99,7 @@ class Plant:
             assert deployment.result().code == (0 if verdict == "good" else 6), deployment.result()
 
     def history(self, stage: str = "clean") -> list[dict]:
-        records = Client(self.source.home).call("GET", "/v1/release-records", app="field", node="every")["records"]
+        records = Client(self.source.home).call("GET", "/v1/releases/records", app="field", node="every")["records"]
         return [entry for entry in records if entry["stage"] == stage]
 
     def rows(self) -> list[tuple[int, int]]:

@@ -11,7 +11,7 @@ from headworks.errors import Error
 from headworks.names import EVERY
 from headworks.operations.times import clock
 
-PATH = "/v1/release-records"
+PATH = "/v1/releases/records"
 ROWS_MAX, RANGES_MAX = 20, 3  # --json has all
 _RESULTS = {"redone": "processed again", "reported": "incident", "repaired": "repaired"}
 

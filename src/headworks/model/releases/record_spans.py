@@ -30,7 +30,7 @@ SpanState = Literal["trial", "kept", "redone", "reported", "repaired"]
 REJECTED_STATES = ("redone", "reported", "repaired")
 
 
-class Span(msgspec.Struct, frozen=True, omit_defaults=True):
+class ReleaseSpan(msgspec.Struct, frozen=True, omit_defaults=True):
     """The records of one source partition that one release has processed. Times are Unix times in milliseconds."""
 
     release: int
@@ -68,7 +68,7 @@ class ReleaseJournal(msgspec.Struct, frozen=True, omit_defaults=True):
     target: str = ""  # without credentials
     node: str = ""  # that the target topic records as the origin
     revision: int = 0
-    spans: tuple[Span, ...] = ()
+    spans: tuple[ReleaseSpan, ...] = ()
 
     @property
     def text(self) -> str:
@@ -86,9 +86,9 @@ def parse_journal(text: str) -> ReleaseJournal:
         return ReleaseJournal()
 
 
-def describe_positions(spans: Iterable[Span], shown_max: int = 3) -> str:
+def describe_positions(spans: Iterable[ReleaseSpan], shown_max: int = 3) -> str:
     """The range that covers the spans of each partition, such as `readings 0@480..540`. Ends are exclusive."""
-    by_source = dict[str, dict[int, list[Span]]]()
+    by_source = dict[str, dict[int, list[ReleaseSpan]]]()
     for span in spans:
         by_source.setdefault(span.source, {}).setdefault(span.partition, []).append(span)
     texts = []
@@ -102,7 +102,7 @@ def describe_positions(spans: Iterable[Span], shown_max: int = 3) -> str:
     return "; ".join(texts)
 
 
-def period_of(spans: Iterable[Span]) -> tuple[int, int]:
+def period_of(spans: Iterable[ReleaseSpan]) -> tuple[int, int]:
     """The period that covers these reported spans."""
     periods = [span.period_ms for span in spans if span.period_ms]
     return min(start for start, _ in periods), max(end for _, end in periods)

@@ -18,7 +18,7 @@ from headworks.system.runs.spawn_request import Installation, expand
 def with_movable_stages(client: Client, platform: PlatformSpec) -> PlatformSpec:
     """Omits the targets that are files, and the stages whose secrets this node lacks."""
     added = dict[str, UnitSpec]()
-    for unit in convert(client.call("GET", "/v1/movable-stages")["stages"], list[UnitSpec]):
+    for unit in convert(client.call("GET", "/v1/releases/movable-stages")["stages"], list[UnitSpec]):
         assert unit.stage is not None
         try:
             expand(Installation(str(client.home), secret=b""), platform, unit, f"{unit.full_name}#0")

@@ -121,7 +121,7 @@ class _Repair:
         release, app = self._request.release, self.unit.app
         spoilt = {
             f"{app}/{entry['stage']}"
-            for entry in self._client.call("GET", "/v1/release-records", app=app, node=EVERY)["records"]
+            for entry in self._client.call("GET", "/v1/releases/records", app=app, node=EVERY)["records"]
             if entry["release"] == release and entry["state"] in ("reported", "repaired")
         }
         upstream = [

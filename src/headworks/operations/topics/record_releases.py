@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from headworks.errors import Error
 from headworks.model.cluster.origin import NODE_HEADER
-from headworks.model.releases.record_spans import REJECTED_STATES, ReleaseJournal, Span, parse_journal
+from headworks.model.releases.record_spans import REJECTED_STATES, ReleaseJournal, ReleaseSpan, parse_journal
 from headworks.stage.positions.topic_slots import CLAIM_PREFIX
 from headworks.streams.client.interface import END, KafkaClient
 from headworks.streams.client.topic_lookup import partitions_of
@@ -62,7 +62,7 @@ class RecordReleases:
     def _writer(self, partition: int, record: Record) -> RecordRelease | None:
         has_ids = any(span.producers for journal in self._journals for span in journal.spans)
         producer = self._producer_id(partition, record.offset) if has_ids else -1
-        writers = list[tuple[ReleaseJournal, Span]]()
+        writers = list[tuple[ReleaseJournal, ReleaseSpan]]()
         for journal in self._journals:
             begun = [span for span in journal.spans if span.target_offsets.get(partition, 0) <= record.offset]
             if producer >= 0:

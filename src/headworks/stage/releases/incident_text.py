@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 from headworks.connector_api.registry import ARCHIVE_KINDS, SOURCES, TARGETS
 from headworks.connector_api.table_targets import upsert_key
-from headworks.model.releases.record_spans import Span, describe_positions, period_of, time_text
+from headworks.model.releases.record_spans import ReleaseSpan, describe_positions, period_of, time_text
 from headworks.model.report_limits import DETAIL_MAX
 from headworks.stage.route import Route
 
 
-def incident_text(route: Route, app: str, spans: Sequence[Span], *, is_redone: bool) -> str:
+def incident_text(route: Route, app: str, spans: Sequence[ReleaseSpan], *, is_redone: bool) -> str:
     """`spans` belong to one release, and have their `period_ms`. A long text is cut before the command."""
     (start_ms, end_ms), target = period_of(spans), route.target.shown
     records = describe_positions(spans) if SOURCES[route.source.kind].replayable else "its input"

@@ -18,7 +18,13 @@ from msgspec.structs import replace
 from headworks.connector_api.claims import SlotStore, digest
 from headworks.connector_api.registry import ARCHIVE_KINDS, TARGETS
 from headworks.errors import Unavailable
-from headworks.model.releases.record_spans import JOURNAL_SUFFIX, MEMORY_PREFIX, ReleaseJournal, Span, parse_journal
+from headworks.model.releases.record_spans import (
+    JOURNAL_SUFFIX,
+    MEMORY_PREFIX,
+    ReleaseJournal,
+    ReleaseSpan,
+    parse_journal,
+)
 from headworks.stage import memory
 from headworks.stage.positions.topic_slots import CLAIM_PREFIX, SUFFIX, TopicSlots
 from headworks.stage.route import Route
@@ -96,11 +102,11 @@ class JournalStore:
             return slots.swap_claim(self._key, expected, text)
 
 
-def trimmed(journal: ReleaseJournal, chars_max: int) -> tuple[ReleaseJournal, list[Span]]:
+def trimmed(journal: ReleaseJournal, chars_max: int) -> tuple[ReleaseJournal, list[ReleaseSpan]]:
     """Evict spans until the journal fits: settled ones first, and among those the oldest. Also returns the evicted."""
     partitions = len({span.partition for span in journal.spans})
     candidates = sorted(journal.spans, key=lambda span: _EVICTION_ORDER.index(span.state))
-    evicted = list[Span]()
+    evicted = list[ReleaseSpan]()
     while candidates and (len(candidates) > SPANS_MAX * partitions or len(journal.text) > chars_max):
         first = candidates[0]
         together = [span for span in candidates if (span.began_ms, span.state) == (first.began_ms, first.state)]

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from headworks.connector_api.registry import ARCHIVE_KINDS, SOURCES, TARGETS, is_idempotent_target, parse_address
 from headworks.errors import Denied, Error, Refused
-from headworks.model.releases.record_spans import ReleaseJournal, Span, parse_journal, period_of
+from headworks.model.releases.record_spans import ReleaseJournal, ReleaseSpan, parse_journal, period_of
 from headworks.model.specs import TopicSpec
 from headworks.model.stage.home import StageHome
 from headworks.model.stage.positions import Position
@@ -111,7 +111,7 @@ def _repair_target(route: Route, request: Repair) -> Finding | None:
     return finding
 
 
-def _with_repaired(journal: ReleaseJournal, repaired: Sequence[Span]) -> ReleaseJournal:
+def _with_repaired(journal: ReleaseJournal, repaired: Sequence[ReleaseSpan]) -> ReleaseJournal:
     spans = (replace(span, state="repaired") if span in repaired else span for span in journal.spans)
     return replace(journal, spans=tuple(spans))
 
@@ -119,7 +119,7 @@ def _with_repaired(journal: ReleaseJournal, repaired: Sequence[Span]) -> Release
 class _Resend:
     """Computes all results first, so that a failing query or program changes nothing."""
 
-    def __init__(self, route: Route, target: ClaimedTarget, spans: Sequence[Span], request: Repair) -> None:
+    def __init__(self, route: Route, target: ClaimedTarget, spans: Sequence[ReleaseSpan], request: Repair) -> None:
         self._route, self._target, self._request = route, target, request
         self._spans = [span for span in spans if span.source == route.source.name or route.spec.raw]
         self._overwrites = request.overwrites or is_idempotent_target(route.target)
@@ -176,7 +176,7 @@ class _Resend:
             runner.finish()
         spool.flush()
 
-    def _read(self, span: Span, feed: Callable[[list[Record]], None]) -> None:
+    def _read(self, span: ReleaseSpan, feed: Callable[[list[Record]], None]) -> None:
         route = self._route
         end = (self._held.get(span.partition) if self._overwrites else None) or span.end or span.start
         if self._period is not None:  # records outside the span may have timestamps within it
@@ -257,7 +257,7 @@ class _Resend:
                 self._rejected += 1
 
 
-def _records(route: Route, topic: TopicSnapshot, span: Span, end: Position) -> Iterator[list[Record]]:
+def _records(route: Route, topic: TopicSnapshot, span: ReleaseSpan, end: Position) -> Iterator[list[Record]]:
     """The input of a span. Closed windows may have records that follow the position."""
     if not SOURCES[route.source.kind].replayable:
         period = TimeRange(*period_of([span]))
@@ -286,7 +286,7 @@ def _rows(route: Route, start: Position | None, end: Position) -> Iterator[list[
             raise Refused(f"cannot repair: {source.name} no longer has all records from position {start.offset}")
 
 
-def _replaceable_period(route: Route, spans: Sequence[Span]) -> TimeRange | None:
+def _replaceable_period(route: Route, spans: Sequence[ReleaseSpan]) -> TimeRange | None:
     """The times of the spans' records, if a table can get them replaced from a log that is not a topic.
 
     The log must still have an older record, or its very first: rows of the same time may precede the spans.

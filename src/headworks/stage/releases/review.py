@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from headworks.model.releases.record_spans import Span, Verdicts
+from headworks.model.releases.record_spans import ReleaseSpan, Verdicts
 from headworks.model.stage.positions import Position, topic_id
 
 
@@ -30,18 +30,18 @@ class Reviewer(NamedTuple):
 class Review(NamedTuple):
     """The spans that can be settled. `point` has the positions to return to, or is None if that is not possible."""
 
-    kept: list[Span]
-    rejected: list[Span]
-    point: dict[int, Span] | None
+    kept: list[ReleaseSpan]
+    rejected: list[ReleaseSpan]
+    point: dict[int, ReleaseSpan] | None
 
 
-def review(spans: Sequence[Span], verdicts: Verdicts, reviewer: Reviewer) -> Review:
+def review(spans: Sequence[ReleaseSpan], verdicts: Verdicts, reviewer: Reviewer) -> Review:
     """`spans`: those of this instance's partitions, oldest first.
 
     A stage that has moved to a node with an older release does not wait for the verdict on the newer one. It processes
     a span without output again at once, as it would have done had the deployment been slower.
     """
-    kept, rejected, undecided = list[Span](), list[Span](), list[Span]()
+    kept, rejected, undecided = list[ReleaseSpan](), list[ReleaseSpan](), list[ReleaseSpan]()
     for span in spans:
         if span.state != "trial" or span.release == verdicts.release:
             continue
@@ -62,13 +62,15 @@ def review(spans: Sequence[Span], verdicts: Verdicts, reviewer: Reviewer) -> Rev
     return Review(kept, rejected, _rollback_point(spans, rejected, reviewer) if rejected else None)
 
 
-def _has_effect(span: Span, reviewer: Reviewer) -> bool:
+def _has_effect(span: ReleaseSpan, reviewer: Reviewer) -> bool:
     """Whether it has written results, or consumed records that the restored release would have read."""
     is_needed = span.source == reviewer.source or span.source in reviewer.chain_sources
     return span.has_output or (span.has_input and is_needed)
 
 
-def _rollback_point(spans: Sequence[Span], rejected: Sequence[Span], reviewer: Reviewer) -> dict[int, Span] | None:
+def _rollback_point(
+    spans: Sequence[ReleaseSpan], rejected: Sequence[ReleaseSpan], reviewer: Reviewer
+) -> dict[int, ReleaseSpan] | None:
     """The first rejected span of each partition, if the source can be read again from their starts."""
     since = spans[spans.index(rejected[0]) :]
     if not reviewer.can_rewind or (any(span.has_output for span in since) and not reviewer.is_idempotent):

@@ -23,7 +23,7 @@ from headworks.foundation.addresses import strip_credentials
 from headworks.model.releases.record_spans import (
     VERDICTS_PATH,
     ReleaseJournal,
-    Span,
+    ReleaseSpan,
     SpanState,
     Verdicts,
 )
@@ -115,7 +115,7 @@ class ReleaseTracker:
             code = self._verdicts.code if self._verdicts else ""
             return Verdicts(spans[-1].release, spans[-1].name, code, is_partial=True)
 
-    def _is_own(self, span: Span) -> bool:
+    def _is_own(self, span: ReleaseSpan) -> bool:
         assert self._verdicts is not None
         is_here = span.source == self._source and span.partition in self._partitions
         return is_here and span.release == self._verdicts.release and span.ended_ms == 0
@@ -125,7 +125,7 @@ class ReleaseTracker:
         assert self._verdicts is not None
         route, now_ms = self._route, int(time.time() * 1000)
         producers = cast(TopicTarget, self._target).producer_ids if route.target.in_kafka else ()
-        spans, missing = list[Span](), dict(positions)
+        spans, missing = list[ReleaseSpan](), dict(positions)
         for span in journal.spans:
             changed = span
             if self._is_own(span):
@@ -139,7 +139,7 @@ class ReleaseTracker:
             offsets = cast(TopicTarget, self._target).end_offsets() if route.target.in_kafka else {}
             release = (self._verdicts.release, self._verdicts.name, transform_digest(route, self._verdicts.code))
             spans += [
-                Span(*release, self._source, number, start, now_ms, target_offsets=offsets, producers=producers)
+                ReleaseSpan(*release, self._source, number, start, now_ms, target_offsets=offsets, producers=producers)
                 for number, start in missing.items()
             ]
         node = os.environ.get("HEADWORKS_TOPICS_NODE", "") if route.target.is_shared else ""
@@ -166,7 +166,7 @@ class ReleaseTracker:
         if point and rewind is not None:
             rewind(point)
 
-        def change(span: Span) -> Span:
+        def change(span: ReleaseSpan) -> ReleaseSpan:
             if self._is_own(span) and span.partition in point:
                 return replace(span, start=point[span.partition])
             return settled.get(_identity(span), span) if span.state == "trial" else span
@@ -183,7 +183,7 @@ class ReleaseTracker:
         return Reviewer(transform, self._source, can_rewind, is_idempotent_target(route.target), spec.wiring.values())
 
     def _checked_point(
-        self, first: Mapping[int, Span], periods: Mapping[object, tuple[int, int]]
+        self, first: Mapping[int, ReleaseSpan], periods: Mapping[object, tuple[int, int]]
     ) -> dict[int, Position]:
         """A span may hide the output of an older Headworks, which has continued it without keeping the journal."""
         assert self._verdicts is not None
@@ -199,7 +199,7 @@ class ReleaseTracker:
                 return {}
         return {number: span.start for number, span in first.items() if span.start.offset <= written[number].offset}
 
-    def _periods(self, spans: Sequence[Span]) -> dict[object, tuple[int, int]]:
+    def _periods(self, spans: Sequence[ReleaseSpan]) -> dict[object, tuple[int, int]]:
         """The timestamps of each span's records if a topic still has them, and otherwise the time for which it ran."""
         periods: dict[object, tuple[int, int]] = {}
         for span in spans:
@@ -207,7 +207,7 @@ class ReleaseTracker:
             periods[_identity(span)] = self._record_times(span) or (span.began_ms - margin_ms, span.ended_ms + 1)
         return periods
 
-    def _record_times(self, span: Span) -> tuple[int, int] | None:
+    def _record_times(self, span: ReleaseSpan) -> tuple[int, int] | None:
         route, bounds = self._route, list[int]()
         if not route.source.in_kafka or span.end is None:
             return None
@@ -220,7 +220,7 @@ class ReleaseTracker:
                     bounds = [min(bounds), max(bounds)]
         return (bounds[0], bounds[1] + 1) if bounds else None
 
-    def _report(self, spans: Sequence[Span], *, is_redone: bool) -> SpanState:
+    def _report(self, spans: Sequence[ReleaseSpan], *, is_redone: bool) -> SpanState:
         """Log or report the spans of one release, and return their state."""
         route, first = self._route, spans[0]
         text = incident_text(route, variable("HEADWORKS_APP"), spans, is_redone=is_redone)
@@ -248,7 +248,7 @@ class ReleaseTracker:
             self._mark(lambda span: replace(span, has_dead_letters=True))
             self._has_dead_letters = True
 
-    def _mark(self, change: Callable[[Span], Span]) -> None:
+    def _mark(self, change: Callable[[ReleaseSpan], ReleaseSpan]) -> None:
         try:
             self._change_spans(lambda span: change(span) if self._is_own(span) else span)
         except Refused as error:  # not the fault of a record
@@ -273,7 +273,7 @@ class ReleaseTracker:
                 self._change_spans(lambda span: span, renews=True)
                 self._renewed_at = now
 
-    def _change_spans(self, change: Callable[[Span], Span], *, renews: bool = False) -> None:
+    def _change_spans(self, change: Callable[[ReleaseSpan], ReleaseSpan], *, renews: bool = False) -> None:
         assert self._store is not None
 
         def changed(stored: ReleaseJournal) -> ReleaseJournal:
@@ -283,5 +283,5 @@ class ReleaseTracker:
         self._journal = self._store.update(changed, renews=renews)
 
 
-def _identity(span: Span) -> object:
+def _identity(span: ReleaseSpan) -> object:
     return span.release, span.source, span.partition, span.began_ms

@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from headworks.model.releases.record_spans import Rejection, Span, Verdicts
+from headworks.model.releases.record_spans import Rejection, ReleaseSpan, Verdicts
 from headworks.model.stage.positions import Position
 from headworks.stage.releases.review import Reviewer, review
 
-SPAN = Span(3, "v3", "other", "clean", 0, Position(10), 0, Position(20))
+SPAN = ReleaseSpan(3, "v3", "other", "clean", 0, Position(10), 0, Position(20))
 REVIEWER = Reviewer("own", "clean", can_rewind=True, chain_sources=("raw", "clean"))
 REJECTED, UNTESTED = Verdicts(2, "v2", rejected={3: Rejection()}), Verdicts(2, "v2", untested=frozenset({1, 3}))
 WROTE = {"first_output": Position(10)}
 
 
-def outcome(spans: list[Span], verdicts: Verdicts, reviewer: Reviewer = REVIEWER) -> str:
+def outcome(spans: list[ReleaseSpan], verdicts: Verdicts, reviewer: Reviewer = REVIEWER) -> str:
     kept, rejected, point = review(spans, verdicts, reviewer)
     return "redone" if rejected and point else "reported" if rejected else "kept" if kept else "waits"
 

@@ -211,7 +211,7 @@ RULES: dict[tuple[str, str], Callable[[ApiCall, Proceed], Awaitable[Json]]] = {
     ("POST", "/v1/apps/{app}/rollback"): _own_app,
     ("POST", "/v1/apps/{app}/upgrade"): _own_app,
     ("DELETE", "/v1/apps/{app}/readings-check"): _own_app,
-    ("GET", "/v1/release-records"): _queried_app,
+    ("GET", "/v1/releases/records"): _queried_app,
     ("GET", "/v1/units"): _units,
     ("GET", "/v1/units/{name:path}"): _own_unit,
     ("GET", "/v1/usage/{name:path}"): _own_unit,

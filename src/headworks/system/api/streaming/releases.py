@@ -39,13 +39,13 @@ async def verdicts(context: ApiContext, http: Http) -> Verdicts:
 
 
 class MovableStages(msgspec.Struct, frozen=True):
-    """Response of GET /v1/movable-stages."""
+    """Response of GET /v1/releases/movable-stages."""
 
     stages: list[UnitSpec]
     schema: str = "hw.movable-stages/1"
 
 
-@endpoint("GET", "/v1/movable-stages", role="admin")
+@endpoint("GET", "/v1/releases/movable-stages", role="admin")
 async def movable_stages(context: ApiContext, http: Http) -> MovableStages:
     """List the stages of deployed apps that run on other nodes and can move."""
     state = context.controller.state
@@ -80,7 +80,7 @@ class ProcessedRecords(msgspec.Struct, frozen=True):
 
 
 class ReleaseRecords(MergedResponse, frozen=True):
-    """Response of GET /v1/release-records, oldest first. `has_stages`: a known release of the app has a stage."""
+    """Response of GET /v1/releases/records, oldest first. `has_stages`: a known release of the app has a stage."""
 
     records: list[ProcessedRecords]
     has_stages: bool
@@ -97,7 +97,7 @@ class ReleaseRecords(MergedResponse, frozen=True):
         )
 
 
-@endpoint("GET", "/v1/release-records", role="viewer", query=("app",), anywhere=True)
+@endpoint("GET", "/v1/releases/records", role="viewer", query=("app",), anywhere=True)
 async def release_records(context: ApiContext, http: Http) -> ReleaseRecords:
     """List the records that each release of an app has processed in its stages."""
     stored = await asyncio.to_thread(memory.load, Path(context.home))
