@@ -4,6 +4,7 @@ Records are ordered by their timestamps. A source that knows the true order, as 
 `ORDER_HEADER` to a record whose timestamp would misplace it. Stages pass the header on, and a replay keeps it.
 
 `IMPORTED_HEADER` marks the rows of a file, whose timestamps say nothing about the clock of their device.
+Neither does the arrival time of a message that a broker has retained, or has queued during an outage.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ from headworks.streams.log.record_batch import Record
 
 ORDER_HEADER = "hw-order-time"  # in milliseconds since the epoch
 IMPORTED_HEADER = "hw-imported"
+RETAINED = ("hw-retained", b"1")  # a header and its value
+QUEUED_HEADER = "hw-queued"  # the length of the outage in milliseconds
 CLOCK_AHEAD_MS_MAX = 60_000
 _DAY_MS = 86_400_000
 _DIGITS_MAX = 18
@@ -26,6 +29,12 @@ def order_ms(record: Record) -> int:
         if name == ORDER_HEADER and value and value.isdigit() and len(value) <= _DIGITS_MAX:
             return int(value)
     return record.timestamp_ms
+
+
+def queued_ms(record: Record) -> int:
+    """By how much a record's timestamp may be late, because it waited in its sender's queue."""
+    value = dict(record.headers).get(QUEUED_HEADER)
+    return int(value) if value and value.isdigit() and len(value) <= _DIGITS_MAX else 0
 
 
 def is_imported(record: Record) -> bool:

@@ -13,7 +13,6 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from headworks.model.signals.device_readings import CONNECTING
-from headworks.signals.readings import quality_of
 from headworks.signals.states import StageDevices
 
 WAIT_S = 30.0  # for a lost source or device to recover
@@ -95,4 +94,4 @@ def _delivering(stage: StageDevices) -> set[str]:
     """The devices whose latest record is good and comes from the stage's current run."""
     newest = (stage.records(key)[-1] for key in stage.latest.by_key.keys() - stage.status.faults.keys())
     started_s = stage.status.started_s
-    return {record.key for record in newest if record.stored_s >= started_s and quality_of(record) == "good"}
+    return {record.key for record in newest if record.stored_s >= started_s and stage.quality(record) == "good"}

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from headworks.model.alarms.alerts import Alert
+from headworks.model.alarms.rules import alarm_id
 from headworks.model.health.conditions import Condition, Kind
 from headworks.model.signals.devices import DeviceGroup, device_id, gateway_id, other_devices_id, split_device_id
 from headworks.model.state import State
@@ -64,9 +65,26 @@ def device_resolution(table: DeviceTable, state: State, id: str, text: str) -> s
     stage = table.stages.get(name)
     if stage is None or table.outage(name) or stage.status.is_starting:
         return ""
-    if key and (key in stage.status.faults or key in stage.overdue):
+    if key and (alarm := _silence_alarm(stage, key, state.alerts)):
+        return f"replaced by {alarm}: {text or id}"
+    if key and (key in stage.status.faults or key in stage.overdue or _awaits_reading(stage, key, table.clock())):
         return ""
     return f"resolved: {text or id}"
+
+
+def _silence_alarm(stage: StageDevices, key: str, alerts: Mapping[str, Alert]) -> str:
+    """The open alert of a rule that reports a device as silent, alone or with its whole topic."""
+    ids = (alarm_id(rule.name, subject) for rule in stage.silence_rules(key) for subject in (key, ""))
+    return next((id for id in ids if id in alerts), "")
+
+
+def _awaits_reading(stage: StageDevices, key: str, now_s: float) -> bool:
+    """Neither a new rule on silence nor a retained message ends the failure of a sampled device."""
+    if not (records := stage.records(key)) or stage.status.is_exhaustive:
+        return False
+    if stage.missing_since is not None or (records[-1].is_retained and stage.timing(key).interval_s):
+        return True
+    return bool(stage.silence_rules(key)) and stage.is_overdue(key, now_s)
 
 
 def _with_flood(name: str, failures: Sequence[Condition]) -> Iterator[Condition]:
@@ -101,6 +119,10 @@ def _devices(name: str, stage: StageDevices, alerts: Mapping[str, Alert]) -> Ite
         if (is_confirmed and key not in stage.silent_together) or device_id(name, key) in alerts:
             reason = stage.health(key, "", stage.header.sent_s).reason
             yield failure(key, f"is stale: {reason}", "check the device, or retire it if it was removed")
+    for key in stage.invalid:
+        is_reported_stale = key in stage.overdue and (stage.overdue[key] or device_id(name, key) in alerts)
+        if not (is_reported_stale or _silence_alarm(stage, key, alerts)):
+            yield failure(key, "has bad readings: its latest message is invalid", "check the sensor")
 
 
 def _condition(stage: str, id: str, text: str) -> Condition:

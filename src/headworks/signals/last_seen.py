@@ -101,7 +101,7 @@ def with_record(device: Device, record: LatestRecord) -> Device:
     newer = readings_of(record, DeviceUpdate("", 0, device.topic, device.source, units, []))
     readings = {reading.field: reading for reading in (*device.readings, *newer)}
     listed = list(readings.values())[:READINGS_MAX]
-    return replace(device, at=record.time_ms / 1000, quality=quality_of(record), readings=listed)
+    return replace(device, at=record.time_ms / 1000, quality=quality_of(record.value), readings=listed)
 
 
 def _unreachable(device: Device, node: str) -> Device:

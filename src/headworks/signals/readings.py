@@ -1,11 +1,12 @@
-"""Turns the latest records of a device into readings. Pure.
+"""Turns the latest records of a device into readings, and decides which of them are valid. Pure.
 
 Unlike named values, they have passed through `fields` and `sql`, so topic, key and field also address their history.
+The spellings of bad quality and the outage markers are in `model/signals/validity.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from itertools import islice
 from typing import Any
 
@@ -15,10 +16,16 @@ from headworks.connector_api.registry import SOURCES
 from headworks.model.signals.device_readings import DeviceUpdate, LatestRecord
 from headworks.model.signals.device_values import NUMERIC
 from headworks.model.signals.devices import DeviceState
-from headworks.values.types import Quality, Scalar
+from headworks.model.signals.validity import QUALITY, Quality, is_outage_marker, quality_named
+from headworks.values.types import Scalar
 
 READINGS_MAX, SHAPES_MAX, DEPTH_MAX, TEXT_CHARS_MAX = 1000, 32, 5, 200  # of one device
-_METADATA = ("quality", "arrival_time", "source_time")
+_METADATA = (QUALITY, "arrival_time", "source_time")
+# Fields about the device or the message, which a failed sensor keeps sending. In lower case.
+_DIAGNOSTICS = frozenset(
+    {"battery", "id", "last_seen", "linkquality", "rssi", "seq", "snr", "time", "timestamp", "ts", "unit", "uptime"}
+)
+_NUMBERS = frozenset({int, float})
 
 
 class DeviceReading(msgspec.Struct, frozen=True):
@@ -32,59 +39,95 @@ class DeviceReading(msgspec.Struct, frozen=True):
     state: DeviceState = "good"
 
 
-class _Rated(msgspec.Struct):
-    quality: Quality = "good"
-
-
-_decode_quality = msgspec.json.Decoder(_Rated).decode
-
-
 def is_discrete(record: LatestRecord) -> bool:
     """Whether a record has only states, such as `true`, `1` or `"OPEN"`, and no measurement."""
-    return all(value in (None, 0, 1) or _is_word(value) for _, value in _flattened(_fields(record.value)))
+    return all(value in (None, 0, 1) or is_word(value) for _, value in _flattened(_parsed(record.value)[0]))
 
 
-def _is_word(value: Scalar) -> bool:
+def is_word(value: Any) -> bool:
+    """Whether a value is text other than a number."""
     return isinstance(value, str) and not NUMERIC.fullmatch(value)
 
 
-def quality_of(record: LatestRecord) -> Quality:
-    """A record whose readings are all null is bad, whatever it declares."""
-    if b"null" in record.value and {value for _, value in _flattened(_fields(record.value))} == {None}:
+def numeric_fields(value: bytes) -> frozenset[str]:
+    """The fields of a record that are numbers."""
+    fields = _parsed(value)[0]
+    if _NUMBERS.issuperset(map(type, fields.values())):
+        return frozenset(fields)
+    return frozenset(name for name, item in islice(_flattened(fields), READINGS_MAX) if type(item) in _NUMBERS)
+
+
+def quality_of(value: bytes, numeric: Container[str] = (), labels: Container[str] = ()) -> Quality:
+    """The quality of a record. `numeric` are the fields in which its device has sent numbers.
+
+    Whatever it declares, a record is bad if it has text in a numeric field, or if it has no valid reading:
+
+        {"level": null, "rssi": -65}          bad
+        {"level": null, "celsius": 20}        good, because a stage fills in null for a field that a message lacks
+        {"level": null, "name": "tank-1"}     bad if `level` is numeric, or `name` is a label
+        {"level": "E-17", "celsius": 20}      bad if `level` is numeric
+    """
+    fields, spelling = _parsed(value)
+    declared = quality_named(spelling)
+    if declared == "bad" or _NUMBERS.issuperset(map(type, fields.values())):
+        return declared
+    values = dict(islice(_flattened(fields), READINGS_MAX))
+    readings = {name: item for name, item in values.items() if not (name in labels or _is_diagnostic(name))}
+    if not readings:
+        return "bad" if set(values.values()) == {None} else declared
+    invalid = [name for name, item in readings.items() if _is_invalid(item, is_numeric=name in numeric)]
+    failed = [readings[name] for name in invalid if name in numeric]
+    if len(invalid) == len(readings) or any(item is not None for item in failed):
         return "bad"
-    try:
-        return _decode_quality(record.value).quality
-    except (msgspec.DecodeError, ValueError, RecursionError):
-        return "good"
+    return "bad" if failed and all(item is None or is_word(item) for item in readings.values()) else declared
 
 
-def readings_of(record: LatestRecord, header: DeviceUpdate) -> Iterator[DeviceReading]:
-    """If a bad record has nulls, only those readings are bad."""
-    fields, quality = _fields(record.value), quality_of(record)
+def quality_of_values(fields: Mapping[str, Any]) -> Quality:
+    """The declared quality of the fields that have a value. A poller marks a record `bad` for those that are null."""
+    declared = fields.get(QUALITY)
+    return "good" if declared == "bad" and None in fields.values() else quality_named(declared)
+
+
+def readings_of(record: LatestRecord, header: DeviceUpdate, numeric: Container[str] = ()) -> Iterator[DeviceReading]:
+    """`numeric` is as in `quality_of`."""
+    fields, spelling = _parsed(record.value)
     units = header.units
     if "value" in fields and isinstance(fields.get("unit"), str):
         units = units | {"value": fields.pop("unit")[:TEXT_CHARS_MAX]}
     if source := SOURCES.get(header.source):
-        for name in source.hidden_fields(fields, quality):
+        for name in source.hidden_fields(fields, quality_named(spelling)):
             del fields[name]
     values = dict(islice(_flattened(fields), READINGS_MAX))
-    if quality == "bad" and None in values.values():
-        quality = "good"
+    quality = quality_of_values({**values, QUALITY: spelling or ""})
     for name, value in values.items():
         unit = units.get(f"{record.key}.{name}") or units.get(name, "")
         if name == "value":
             unit = units.get(record.key, unit)
-        yield DeviceReading(name, value, unit, record.time_ms / 1000, "bad" if value is None else quality)
+        is_invalid = _is_invalid(value, is_numeric=name in numeric)
+        yield DeviceReading(name, value, unit, record.time_ms / 1000, "bad" if is_invalid else quality)
 
 
-def _fields(value: bytes) -> dict[str, Any]:
+def _is_invalid(value: Scalar, *, is_numeric: bool) -> bool:
+    return value is None or is_outage_marker(value) or (is_numeric and is_word(value))
+
+
+def _is_diagnostic(path: str) -> bool:
+    return path.rpartition(".")[2].lower() in _DIAGNOSTICS
+
+
+def _parsed(value: bytes) -> tuple[dict[str, Any], Any]:
+    """The fields without the metadata, and the declared quality."""
     try:
         decoded = msgspec.json.decode(value)
     except (msgspec.DecodeError, ValueError, RecursionError):
         decoded = value.decode(errors="replace")
     if not isinstance(decoded, dict):
-        return {"value": decoded}
-    return {name: item for name, item in decoded.items() if name not in _METADATA or not isinstance(item, str | None)}
+        return {"value": decoded}, None
+    quality = decoded.get(QUALITY)
+    for name in _METADATA:
+        if isinstance(decoded.get(name), str | None):
+            decoded.pop(name, None)
+    return decoded, quality
 
 
 def _flattened(fields: Mapping[str, Any], prefix: str = "", depth: int = 1) -> Iterator[tuple[str, Scalar]]:

@@ -13,10 +13,11 @@ from msgspec.structs import replace
 from headworks.foundation.redact import Redactor
 from headworks.model.label_selectors import fits_labels
 from headworks.model.signals.devices import STATES, DeviceState, Labels
-from headworks.signals.readings import READINGS_MAX, DeviceReading, quality_of, readings_of
+from headworks.model.signals.validity import Quality, SignalKind
+from headworks.signals.readings import READINGS_MAX, DeviceReading, readings_of
 from headworks.signals.states import DeviceHealth, reading_state
 from headworks.signals.table import DeviceTable
-from headworks.values.types import Quality, matcher
+from headworks.values.types import matcher
 
 FAILED = "failed"  # selects every state but `good`
 LABEL_VALUES_MAX = 100  # of one label in a summary
@@ -28,6 +29,7 @@ class Device(msgspec.Struct, frozen=True):
     """One key of a live source's topic. `at` and `quality` are those of its latest record.
 
     `reason` explains a `state` other than `good`. `interval_s` is 0 unless the device reports at a known interval.
+    `kind` is `sampled`, `on_change` or `unknown`. `doubt` explains why a `good` state may no longer be true.
     `shared_topic` is the topic of the cluster to which stages forward the records of `topic` unchanged.
     """
 
@@ -45,6 +47,8 @@ class Device(msgspec.Struct, frozen=True):
     interval_s: float = 0.0
     labels: Labels = {}
     shared_topic: str = ""
+    kind: SignalKind = "unknown"
+    doubt: str = ""
 
 
 class DeviceFilter(NamedTuple):
@@ -157,7 +161,7 @@ def _matches(table: DeviceTable, name: str, chosen: DeviceFilter) -> Iterator[_M
     keys = redacted({key: {} for key in stage.device_keys()}, chosen.redactor)
     labelled = {stored_key: stage.labels(stored_key) for stored_key, key, _ in keys if is_chosen(key)}
     for stored_key, key, labels in redacted(labelled, chosen.redactor):
-        if chosen.only_bad and (records := stage.records(stored_key)) and quality_of(records[-1]) == "good":
+        if chosen.only_bad and (records := stage.records(stored_key)) and stage.quality(records[-1]) == "good":
             continue
         if chosen.fits((key, topic, name), labels):
             yield _Match(key, topic, name, stored_key, labels, stage.health(stored_key, outage, now_s))
@@ -166,12 +170,14 @@ def _matches(table: DeviceTable, name: str, chosen: DeviceFilter) -> Iterator[_M
 def _device(table: DeviceTable, match: _Match, redactor: Redactor | None) -> Device:
     stage = table.stages[match.stage]
     records = stage.records(match.stored_key)
+    quality = stage.quality(records[-1]) if records else "bad"
     if redactor:
         records = [replace(record, key=match.key, value=redactor.known_bytes(record.value)) for record in records]
     readings = dict[str, DeviceReading]()
+    timing = stage.timing(match.stored_key)
     for record in records:
-        is_outdated = stage.is_outdated(record, table.clock())
-        for reading in readings_of(record, stage.header):
+        is_outdated = stage.is_outdated(record, timing, table.clock())
+        for reading in readings_of(record, stage.header, stage.numeric.get(match.stored_key, ())):
             if reading.value is None and reading.field in stage.settings.labels.fields:
                 continue  # an empty cell of a list is not a failed reading
             state = reading_state(match.state, reading.quality, is_outdated=is_outdated)
@@ -183,11 +189,13 @@ def _device(table: DeviceTable, match: _Match, redactor: Redactor | None) -> Dev
         source=stage.header.source,
         running=table.problem_of(match.stage) is not None,
         at=records[-1].time_ms / 1000 if records else 0.0,
-        quality=quality_of(records[-1]) if records else "bad",
+        quality=quality,
         readings=list(readings.values())[:READINGS_MAX],
         state=match.state,
         reason=redactor.known(match.health.reason) if redactor else match.health.reason,
         interval_s=round(match.health.interval_s, 1),
         labels=match.labels,
         shared_topic=table.shared_topic(match.topic),
+        kind=timing.kind,
+        doubt=stage.doubt(match.stored_key, table.clock()) if match.state == "good" else "",
     )

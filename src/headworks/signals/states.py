@@ -3,7 +3,7 @@
 The first of these that applies is the state:
 
     disconnected   the stage is stopped or frozen, its connection is down, or the device does not respond to polls
-    stale          the device is overdue by its interval or by a `silent_for` rule
+    stale          the device is overdue by its interval or by a `silent_for` rule, or its value is unconfirmed
     bad            the latest record has bad or missing readings
     good
 
@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
+from itertools import takewhile
 from math import inf
 from typing import NamedTuple
 
@@ -24,14 +25,16 @@ from headworks.model.alarms.rules import RuleSpec
 from headworks.model.label_selectors import fits_labels
 from headworks.model.signals.device_readings import (
     FROZEN_S,
+    HEARTBEAT_S,
     STOPPED,
     DeviceUpdate,
     LatestRecord,
     LatestRecords,
     SourceStatus,
+    TopicMark,
 )
 from headworks.model.signals.devices import DeviceState, Labels
-from headworks.model.signals.validity import ON_CHANGE, UNKNOWN, Timing
+from headworks.model.signals.validity import ON_CHANGE, UNKNOWN, Quality, Timing
 from headworks.signals.intervals import (
     SCORE_MAX,
     TRANSIT_S,
@@ -44,10 +47,12 @@ from headworks.signals.intervals import (
     with_proven_interval,
 )
 from headworks.signals.labels import TopicLabels, field_labels
-from headworks.signals.readings import SHAPES_MAX, is_discrete, quality_of
+from headworks.signals.readings import READINGS_MAX, SHAPES_MAX, is_discrete, numeric_fields, quality_of
 
 SILENT_TOGETHER_MIN = 3  # devices whose silence is blamed on a common cause, such as a frozen broker
 SILENT_SPREAD = 1.5  # intervals between their last messages, at most
+DOUBTFUL_S = 300.0  # the silence after which a device of unknown kind may be dead
+RATED_PER_S = 100  # records, so that a busy stage is searched for invalid readings only with each heartbeat
 _UNKNOWN = SourceStatus()  # of a stage that has kept running through an update
 
 
@@ -73,13 +78,21 @@ class StageDevices:
     """The latest records of one stage, and its latest report. `header.after` is the highest number received."""
 
     def __init__(self, header: DeviceUpdate, settings: StageSettings) -> None:
-        self.header = replace(header, records=[])
+        self.header = replace(header, records=[], restored=[])
         self.settings = settings
         self.latest = LatestRecords()
         self.evicted = 0
         # The stale devices that need an alert, and whether each has had time to send since the connection returned.
         self.overdue: dict[str, bool] = {}
         self.silent_together: set[str] = set()  # those of them since whose due time no device has sent anything
+        self.invalid: set[str] = set()  # the devices whose latest record is bad, unless the source reports them itself
+        self.numeric: dict[str, frozenset[str]] = {}  # by device: the fields in which it has sent numbers
+        self.lost_s = -inf  # see `SourceStatus.lost_s`, but of any run
+        self.missing_since: TopicMark | None = None  # until the stage has restored the records of its earlier runs
+        self._earlier_lost_s = -inf  # its value at the start of the current run
+        self.has_reported = False  # to this process
+        self._rated_number = -1  # of the last record that `_find_invalid` has seen
+        self._rating_due_s = -inf
         self._resumed_s = -inf  # the end of such a silence
         self._learned_s: dict[int, set[float]] | None = None  # the cache of `_learned_by_shape`
 
@@ -90,7 +103,17 @@ class StageDevices:
     def apply(self, update: DeviceUpdate) -> None:
         """Store the next update of a stream."""
         after = update.records[-1].number if update.records else update.after
-        self.header = replace(update, after=after, records=[])
+        previous, key_count = self.header, len(self.latest.by_key)
+        self.header = replace(update, after=after, records=[], restored=[], mark=update.mark or previous.mark)
+        if update.stream != previous.stream:
+            self.missing_since = self.missing_since or previous.mark
+            self._earlier_lost_s = self.lost_s
+            self._rated_number = -1
+        self.has_reported = True
+        if self.missing_since is not None and update.restored is not None:
+            self._merge_restored(update.restored, self.missing_since)
+        if self.status.lost_s:
+            self.lost_s = max(self.lost_s, self.status.lost_s)
         if self.silent_together and update.records:
             self._resumed_s = update.sent_s
         if self.status.is_subscription and not self.settings.interval_s:  # no state depends on a cadence
@@ -98,7 +121,74 @@ class StageDevices:
         else:
             self.evicted += self.latest.update([self._with_known_cadence(record) for record in update.records])
         self._learned_s = None
+        if len(self.latest.by_key) != key_count or self._rated_number < 0 or update.sent_s >= self._rating_due_s:
+            self._find_invalid()
         self.find_overdue()
+
+    def _merge_restored(self, restored: Sequence[LatestRecord], mark: TopicMark) -> None:
+        """Insert the records of earlier runs before those of the current one. They keep their learned intervals.
+
+        A device's clock may be slow, but a record that the table lacks was stored after all those that it has.
+        """
+        self.missing_since = None
+        current = list(takewhile(lambda item: item.stored_s >= self.status.started_s, reversed(self.latest)))
+        earlier_s = (item.stored_s for item in reversed(self.latest) if item.stored_s < self.status.started_s)
+        stored_s = max(next(earlier_s, -inf), self._earlier_lost_s)
+        merged, shared = [], dict[frozenset[str], frozenset[str]]()
+        for record in restored:
+            known = self.latest.get(record.key, record.shape)
+            if known is None:
+                is_new = mark.producer_id >= 0 or record.key in self.latest.by_key  # or it may be another stage's
+            else:
+                is_same = (known.time_ms, known.value) == (record.time_ms, record.value)
+                is_new = not is_same and known.stored_s < self.status.started_s
+                if not (is_new or is_same or self.status.is_exhaustive):  # the current run has replaced it
+                    self._learn_numeric(record, shared)
+            if is_new:
+                cadence = (known or record).cadence
+                merged.append(replace(record, stored_s=max(record.stored_s, stored_s), cadence=cadence))
+        if merged:
+            self.evicted += self.latest.update([*merged, *reversed(current)])
+        self._rated_number = -1
+
+    def _find_invalid(self) -> None:
+        """Rate the records that have arrived since the last call, and learn their numeric fields."""
+        if self.status.is_exhaustive:
+            self.invalid = set()
+            return
+        started_s = self.status.started_s if self._rated_number >= 0 else -inf  # each run has its own numbers
+        newest = reversed(self.latest)
+        recent = list(takewhile(lambda item: item.number > self._rated_number and item.stored_s >= started_s, newest))
+        invalid, shared = self.invalid & self.latest.by_key.keys(), dict[frozenset[str], frozenset[str]]()
+        for record in reversed(recent):
+            self._learn_numeric(record, shared)
+            if self.quality(record) == "bad":
+                invalid.add(record.key)
+            else:
+                invalid.discard(record.key)
+        self.invalid = invalid
+        if len(self.numeric) > len(self.latest.by_key):
+            self.numeric = {key: fields for key, fields in self.numeric.items() if key in self.latest.by_key}
+        self._rated_number = self.header.after
+        self._rating_due_s = self.header.sent_s + min(HEARTBEAT_S, len(recent) / RATED_PER_S)
+
+    def _learn_numeric(self, record: LatestRecord, shared: dict[frozenset[str], frozenset[str]]) -> None:
+        """Devices with the same fields get the same set from `shared`."""
+        known, numeric = self.numeric.get(record.key, frozenset()), numeric_fields(record.value)
+        if not numeric <= known and len(numeric := numeric | known) <= READINGS_MAX:
+            self.numeric[record.key] = shared.setdefault(numeric, numeric)
+
+    def remove(self, key: str) -> None:
+        """Forget a device."""
+        for record in list(self.latest.by_key[key].values()):
+            self.latest.remove(record)
+        self.invalid = self.invalid - {key}
+        self.numeric.pop(key, None)
+        self.find_overdue()
+
+    def quality(self, record: LatestRecord) -> Quality:
+        """The quality of one of the stage's records."""
+        return quality_of(record.value, self.numeric.get(record.key, ()), self.settings.labels.fields)
 
     def collected_keys(self) -> set[str]:
         """The devices that the source still reads. It excludes those that were removed from its list."""
@@ -142,7 +232,7 @@ class StageDevices:
             return DeviceHealth("stale", reason, interval_s)
         if fault is not None:
             return DeviceHealth("bad", fault.reason, interval_s)
-        if (quality := quality_of(records[-1])) != "good":
+        if (quality := self.quality(records[-1])) != "good":
             return DeviceHealth("bad", f"the latest reading has {quality} quality", interval_s)
         return DeviceHealth("good", "", interval_s)
 
@@ -155,10 +245,25 @@ class StageDevices:
         reports_changes = self.status.reports_changes and not self.status.may_drop_records
         return ON_CHANGE if self.settings.interval_s < 0 or reports_changes or is_switch else UNKNOWN
 
-    def is_outdated(self, record: LatestRecord, now_s: float) -> bool:
+    def doubt(self, key: str, now_s: float) -> str:
+        """Why a device that counts as good may have failed unnoticed."""
+        if self.status.is_exhaustive or not (records := self.records(key)):
+            return ""
+        if now_s - records[-1].stored_s < DOUBTFUL_S or self.timing(key) != UNKNOWN or self.silence_rules(key):
+            return ""
+        return "it is unknown whether this device reports only changes or has failed; set `device_interval`"
+
+    def is_outdated(self, record: LatestRecord, timing: Timing, now_s: float) -> bool:
         """Whether a device has stopped sending one kind of message, although it may still send others."""
         interval_s = self._interval_s([record]) if usual_interval_s(record.cadence) else 0.0
-        return self._predates_run(record) or now_s - record.stored_s > self._tolerated_s(interval_s)
+        if self._predates_run(record) or self._lacks_confirmation(record, timing.interval_s):
+            return True
+        return now_s - record.stored_s > self._tolerated_s(interval_s)
+
+    def is_overdue(self, key: str, now_s: float) -> bool:
+        """Whether the latest record of a sampled device has expired."""
+        records = self.records(key)
+        return bool(records) and now_s - records[-1].stored_s > self._tolerated_s(self._interval_s(records))
 
     def find_overdue(self) -> None:
         """Update `overdue` as of the last report, so that a frozen stage is not blamed on its devices."""
@@ -196,6 +301,16 @@ class StageDevices:
             return f"overdue, expected every {span(max(1, round(interval_s)))}"
         if self.settings.silence_rules and age_s > (limit_s := self._rule_limit_s(newest.key)) + TRANSIT_S:
             return f"silent for more than {span(limit_s)}"
+        return self._lacks_confirmation(newest, interval_s)
+
+    def _lacks_confirmation(self, record: LatestRecord, interval_s: float) -> str:
+        """A sampled value expires by itself, whereas a missed change would go unnoticed for ever."""
+        if record.is_retained:
+            return "unconfirmed, because the broker has retained the message for an unknown time"
+        if self.missing_since is not None and record.stored_s < self.status.started_s:
+            return "unconfirmed until the stage has read the end of its topic"
+        if record.stored_s < self.lost_s and not (interval_s or self.status.is_exhaustive):
+            return "unconfirmed, because a change may have been missed during an outage"
         return ""
 
     def _predates_run(self, record: LatestRecord) -> bool:
@@ -235,9 +350,12 @@ class StageDevices:
 
     def _rule_limit_s(self, key: str) -> float:
         """The silence after which a rule raises an alarm for the device."""
+        return min((rule.silent_s for rule in self.silence_rules(key)), default=inf)
+
+    def silence_rules(self, key: str) -> list[RuleSpec]:
+        """The rules that report the silence of a device."""
         rules = (rule for rule in self.settings.silence_rules if not rule.key or fnmatchcase(key, rule.key))
-        limits_s = (rule.silent_s for rule in rules if not rule.labels or fits_labels(rule.labels, self.labels(key)))
-        return min(limits_s, default=inf)
+        return [rule for rule in rules if not rule.labels or fits_labels(rule.labels, self.labels(key))]
 
     def _with_known_cadence(self, record: LatestRecord) -> LatestRecord:
         """A restarted stage learns each interval again. Until then, the previous one applies."""

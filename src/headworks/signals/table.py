@@ -11,13 +11,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from hashlib import blake2b
+from math import inf
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
 from headworks.foundation import files
-from headworks.model.signals.device_readings import DeviceUpdate
+from headworks.model.signals.device_readings import DeviceReceipt, DeviceUpdate, TopicMark
 from headworks.model.signals.devices import DeviceState, Labels
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import SHARED, StageSpec, without_topic_options
@@ -28,8 +29,38 @@ from headworks.signals.states import DeviceHealth, StageDevices, StageSettings, 
 from headworks.values.types import Value
 
 SNAPSHOT_NAME = "devices.msgpack"
-SNAPSHOT_INTERVAL_S = 600.0  # running stages resend what a crash loses
+# After a crash, stages resend the newer records or read them from their topics. Only newly learned facts are lost.
+SNAPSHOT_INTERVAL_S_MIN, SNAPSHOT_INTERVAL_S_MAX = 60.0, 600.0
+SNAPSHOT_BYTES_PER_S = 5000  # on average, between these intervals
+URGENT_INTERVAL_S_MIN = 5.0
+UNSAVED_OFFSETS_MAX = 400_000  # of one topic, which bounds the time of a restoration
 CACHED_TOPICS_MAX = 1000
+
+
+class _StoredStage(DeviceUpdate, frozen=True):
+    """See `StageDevices` for the further fields. `numeric` has the keys for each set of numeric fields."""
+
+    lost_s: float = -inf
+    missing_since: TopicMark | None = None
+    numeric: list[tuple[frozenset[str], list[str]]] = msgspec.field(default_factory=list)
+
+    @classmethod
+    def of(cls, stage: StageDevices) -> _StoredStage:
+        keys = dict[frozenset[str], list[str]]()
+        for key, fields in stage.numeric.items():
+            keys.setdefault(fields, []).append(key)
+        header = msgspec.structs.asdict(replace(stage.header, records=list(stage.latest)))
+        return cls(**header, lost_s=stage.lost_s, missing_since=stage.missing_since, numeric=list(keys.items()))
+
+    def devices(self, settings: StageSettings) -> StageDevices:
+        stage = StageDevices(
+            DeviceUpdate(*msgspec.structs.astuple(self)[: len(DeviceUpdate.__struct_fields__)]), settings
+        )
+        stage.latest.update(self.records)
+        stage.lost_s = self.lost_s
+        stage.missing_since = self.missing_since
+        stage.numeric = {key: fields for fields, keys in self.numeric for key in keys}
+        return stage
 
 
 class DeviceTable:
@@ -51,30 +82,53 @@ class DeviceTable:
         self._shared_topics: dict[str, str] = {}
         self._is_changed = False
         self._saving = asyncio.Lock()
+        self.needs_snapshot = asyncio.Event()  # it has something that the topics cannot restore, or not quickly
+        self._saved_offsets = dict[str, int]()  # by stage: the sum of the offsets of its mark
 
     async def load(self) -> None:
         """Read the snapshot. One that is missing or damaged counts as empty."""
-        with suppress(OSError, msgspec.DecodeError, UnicodeDecodeError):
-            content = await asyncio.to_thread(self._path.read_bytes)
-            for name, update in msgspec.msgpack.decode(content, type=dict[str, DeviceUpdate]).items():
+        with suppress(OSError):
+            self.restore(await asyncio.to_thread(self._path.read_bytes))
+
+    def restore(self, content: bytes) -> None:
+        """Continue from the content of a snapshot."""
+        with suppress(msgspec.DecodeError, UnicodeDecodeError):
+            for name, update in msgspec.msgpack.decode(content, type=dict[str, _StoredStage]).items():
                 restored = _before_reboot(update) if update.sent_s > self.clock() else update
-                stage = self.stages[name] = StageDevices(restored, self._settings(name, update.topic))
-                stage.latest.update(restored.records)
+                self.stages[name] = restored.devices(self._settings(name, update.topic))
+
+    @property
+    def snapshot_interval_s(self) -> float:
+        """A larger table is saved less often."""
+        if not self.stages:
+            return SNAPSHOT_INTERVAL_S_MAX
+        size_bytes = sum(stage.latest.size_bytes for stage in self.stages.values())
+        return min(max(SNAPSHOT_INTERVAL_S_MIN, size_bytes / SNAPSHOT_BYTES_PER_S), SNAPSHOT_INTERVAL_S_MAX)
+
+    async def keep_saved(self) -> None:
+        """Run until cancelled."""
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self.snapshot_interval_s):
+                    await self.needs_snapshot.wait()
+            await self.save()
+            await asyncio.sleep(URGENT_INTERVAL_S_MIN)
 
     async def save(self) -> None:
         """Replace the snapshot if it is outdated. The next call retries after an error."""
         async with self._saving:
+            self.needs_snapshot.clear()
             if not self._is_changed:
                 return
             self._is_changed = False
             try:
-                await asyncio.to_thread(files.replace, self._path, self.snapshot(), durable=False)
+                await asyncio.to_thread(files.replace, self._path, self.snapshot(), durable=True)
             except OSError:
                 self._is_changed = True
 
     def snapshot(self) -> bytes:
         """The content of an up-to-date snapshot."""
-        updates = {name: replace(stage.header, records=list(stage.latest)) for name, stage in self.stages.items()}
+        updates = {name: _StoredStage.of(stage) for name, stage in self.stages.items()}
         return msgspec.msgpack.encode(updates)
 
     def configure(self, spec: PlatformSpec | None) -> None:
@@ -103,12 +157,24 @@ class DeviceTable:
             update = replace(update, sent_s=now_s, records=[replace(item, stored_s=now_s) for item in update.records])
         if stage is None or stage.header.topic != update.topic:
             stage = self.stages[name] = StageDevices(replace(update, status=None), self._settings(name, update.topic))
-        before = (stage.status, stage.overdue, self.outage(name))
+        before = (stage.status, stage.overdue, stage.invalid, stage.missing_since, self.outage(name))
+        mark, essentials = stage.header.mark, _essentials(stage)
         stage.apply(update)
-        self._is_changed |= bool(update.records)
-        if (stage.status, stage.overdue, self.outage(name)) != before:
+        self._is_changed |= bool(update.records or update.restored) or stage.header.mark != mark
+        offsets = sum(update.mark.offsets.values()) if update.mark else None
+        is_far = offsets is not None and abs(offsets - self._saved_offsets.get(name, -inf)) > UNSAVED_OFFSETS_MAX
+        if is_far or _essentials(stage) != essentials:
+            self._saved_offsets[name] = offsets or 0
+            self._is_changed = True
+            self.needs_snapshot.set()
+        if (stage.status, stage.overdue, stage.invalid, stage.missing_since, self.outage(name)) != before:
             self.on_change()
         return stage.header.after
+
+    def receipt(self, name: str, update: DeviceUpdate) -> DeviceReceipt:
+        """`update`, with the response for the stage."""
+        number = self.update(name, update)
+        return DeviceReceipt(number, stage.missing_since if (stage := self.stages.get(name)) else None)
 
     def forget(self, key: str, topic: str = "") -> dict[str, list[str]]:
         """Remove a device until its next record. Returns the names that its values may have, by stage."""
@@ -118,9 +184,7 @@ class DeviceTable:
                 records = list(stage.latest.by_key[key].values())
                 polled = [f"{key}.{item.field}" for record in records for item in readings_of(record, stage.header)]
                 removed[name] = [*polled, *(_value_prefix(name) + value for value in (key, *polled))]
-                for record in records:
-                    stage.latest.remove(record)
-                stage.find_overdue()
+                stage.remove(key)
                 self._is_changed = True
                 self.on_change()
         return removed
@@ -220,10 +284,16 @@ def _value_prefix(stage: str) -> str:
     return f"{split_app(stage)[1]}."
 
 
-def _before_reboot(update: DeviceUpdate) -> DeviceUpdate:
+def _essentials(stage: StageDevices) -> object:
+    """The facts that a topic cannot restore. Without a producer ID, it does not show which stage has which keys."""
+    producer_id = stage.header.mark.producer_id if stage.header.mark else None
+    return stage.lost_s, producer_id, producer_id == -1 and len(stage.latest.by_key)
+
+
+def _before_reboot(update: _StoredStage) -> _StoredStage:
     """The monotonic clock has restarted, so the snapshot was taken before its origin."""
     records = [replace(record, stored_s=record.stored_s - update.sent_s) for record in update.records]
-    return replace(update, sent_s=0.0, records=records)
+    return replace(update, sent_s=0.0, records=records, lost_s=update.lost_s - update.sent_s)
 
 
 def _shared_topic_of(units: Iterable[UnitSpec], topic: str) -> str:

@@ -6,22 +6,30 @@ Read next: `signals/feed.py`.
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import cast
 
 from msgspec.structs import replace
 
 from headworks.connector_api.declaration import COMMIT_INTERVAL_S
-from headworks.model.signals.device_readings import CONNECTING
+from headworks.errors import Error
+from headworks.model.signals.device_readings import CONNECTING, TopicMark
 from headworks.model.stage.positions import Position
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Ends
+from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.live_source import LiveSource
 from headworks.stage.route import Route
 from headworks.stage.signals.feed import DeviceFeed
+from headworks.stage.signals.topic_tail import edge_offsets
 from headworks.stage.transforms.transform import Transform, Unchanged
+from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
 
+MARK_S, IDLE_MARK_S = 10.0, 300.0  # between the marks of a stage that writes, and of one that does not
 _FILTER = re.compile(r"\b(where|join)\b", re.IGNORECASE)
 
 
@@ -32,7 +40,11 @@ class LiveSourceDelivery(Delivery):
         super().__init__(name, ends, transform)
         self._live_source = source = cast(LiveSource, ends.source)
         self.missed = source.missed
-        self.feed = DeviceFeed(route.target.name, route.source.kind, source.units)
+        self._topic = route.target.name
+        self.feed = DeviceFeed(
+            self._topic, route.source.kind, source.units, connect=partial(route.client, route.target)
+        )
+        self._marked_at, self._marked_offset = 0.0, 0
         self.feed.has_fixed_fields = source.has_fixed_fields and isinstance(transform, Unchanged)
         self._may_filter = bool(route.spec.program or route.spec.plugin or _FILTER.search(route.spec.sql))
 
@@ -66,6 +78,29 @@ class LiveSourceDelivery(Delivery):
         """Send the last records, once the delivery's thread has ended."""
         self.feed.stop()
         self.feed.send()
+
+    def _open(self) -> None:
+        super()._open()
+        if self.feed.mark is None:
+            self._mark()
+
+    def _write_due(self) -> None:
+        super()._write_due()
+        has_written = self._positions[0].offset != self._marked_offset
+        if time.monotonic() - self._marked_at > (MARK_S if has_written else IDLE_MARK_S):
+            self._mark()
+
+    def _finish(self, *, is_open: bool) -> None:
+        super()._finish(is_open=is_open)
+        if is_open:
+            self._mark()
+
+    def _mark(self) -> None:
+        """Note where the topic ends. Without a new mark, a restoration only takes longer."""
+        target = cast(TopicTarget, self._target)
+        self._marked_at, self._marked_offset = time.monotonic(), self._positions[0].offset
+        with suppress(Error):
+            self.feed.mark = TopicMark(edge_offsets(target.client, self._topic, END), target.producer_id)
 
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
         super()._write_output(records, positions)

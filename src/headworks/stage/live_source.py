@@ -23,6 +23,7 @@ from headworks.foundation.durations import span
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.signals.validity import Recovery
 from headworks.model.stage.positions import Position
+from headworks.records.event_order import QUEUED_HEADER
 from headworks.stage.interface import Backlog, Batch
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.missed_input import MissedInput
@@ -32,8 +33,10 @@ from headworks.streams.client.interface import END, START
 from headworks.streams.log.record_batch import Record
 
 MALFORMED = "hw-malformed"
+DRAIN_S_MAX = 60.0  # after an outage, a source that is still at its limit is presumed to be busy
 BATCH_RECORDS_MAX, BATCH_BYTES_MAX = 1000, 1 << 20  # such a batch is committed at once
 OUTAGE_S_MIN = 20.0
+MARKED_OUTAGE_S_MIN = 5.0  # a shorter pause may be a slow commit
 BURST_S, BURST_RECORDS_MIN = 1.0, 2  # after an outage, so many records were queued
 _TIME_NOTE = re.compile(r"at=([0-9]{1,15})")
 _new_record = partial(tuple.__new__, Record)  # twice as fast as `Record(…)`
@@ -151,6 +154,8 @@ class LiveSource:
             records = self.receive(max(0.0, min(deadline, due_at) - now))
             if self._queue:
                 self._queue.observe(len(records), wait_s)
+                is_limited = len(self._held) + len(records) >= BATCH_RECORDS_MAX or self.sender_blocked_at() <= now
+                records = self._queue.marked(records, is_limited=is_limited)
             if records and not self._held:
                 self._commit_at = max(self._commit_at, time.monotonic())
             self._held += records
@@ -211,12 +216,18 @@ class DrainedQueue:
         self._route, self.notices = route, Notices()
         self._received_at: float | None = None
         self._outage_s, self._burst_until, self._count = 0.0, 0.0, 0
+        self._header = (QUEUED_HEADER, b"0")
+        self._marked_until = self._drained_by = 0.0
 
     def observe(self, count: int, wait_s: float) -> None:
         """Account for a read that has returned `count` records, after waiting up to `wait_s`."""
         now = time.monotonic()
         pause_s = self._target_age_s() if self._received_at is None else now - self._received_at - wait_s
         self._received_at = now = time.monotonic()
+        if pause_s >= MARKED_OUTAGE_S_MIN:
+            self._header = (QUEUED_HEADER, b"%d" % (pause_s * 1000))
+            self._marked_until = now + BURST_S
+            self._drained_by = now + min(pause_s, DRAIN_S_MAX)
         if pause_s >= OUTAGE_S_MIN:
             self._outage_s, self._burst_until, self._count = pause_s, now + BURST_S, 0
         self._count += count
@@ -224,6 +235,15 @@ class DrainedQueue:
             self._burst_until = 0.0
             text = f"messages that were queued for up to {span(self._outage_s)} have their arrival time"
             self.notices.add("backlog", f"{text}, which distorts windows; declare the device's `time` in `fields`")
+
+    def marked(self, records: list[Record], *, is_limited: bool) -> list[Record]:
+        """Add `QUEUED_HEADER` to the burst that ends an outage. It lasts while the sender has more than fits."""
+        now = time.monotonic()
+        if now >= self._marked_until:
+            return records
+        if is_limited:
+            self._marked_until = min(now + BURST_S, self._drained_by)
+        return [record._replace(headers=(*record.headers, self._header)) for record in records]
 
     def _target_age_s(self) -> float:
         """The last offset may be a transaction marker."""

@@ -25,8 +25,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+from headworks.model.signals.validity import Quality
 from headworks.values.embedded import open_values
-from headworks.values.types import Changes, Quality, Reading, Scalar, SetResult, Value, matcher
+from headworks.values.types import Changes, Reading, Scalar, SetResult, Value, matcher
 
 __all__ = [
     "Changes", "Engine", "Quality", "Reading", "Scalar", "SetResult", "Value", "Watch", "matcher", "open_values",

@@ -30,8 +30,9 @@ from redis.exceptions import AuthenticationError, RedisError
 
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import backoff_s
+from headworks.model.signals.validity import Quality
 from headworks.values.embedded import NAMES_MAX, Embedded
-from headworks.values.types import Quality, Reading, Scalar, Value
+from headworks.values.types import Reading, Scalar, Value
 
 VALUES, READINGS, STREAM, SENT = "hw:values", "hw:readings", "hw:stream", "hw:sent:"
 WAITING_MAX = 1_000_000  # readings: about 200 MB

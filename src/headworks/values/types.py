@@ -13,14 +13,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from fnmatch import translate
-from typing import Literal
 
 import msgspec
 
 from headworks.model.signals.devices import DeviceState
+from headworks.model.signals.validity import Quality
 
 Scalar = float | int | bool | str | None
-Quality = Literal["good", "uncertain", "bad"]
 
 
 class Reading(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -367,3 +367,40 @@ def test_a_feed_reports_when_collection_resumed_and_what_was_recovered(tmp_path:
     plant.feed.stop()
     plant.report()
     assert plant.table.stages[STAGE].status.is_stopped and plant.table.outage(STAGE)
+
+
+@pytest.mark.parametrize(
+    ("message", "state", "is_reported"),
+    [
+        ({"level": 0, "quality": "BadNotConnected"}, "bad", True),
+        ({"level": 0, "quality": "Uncertain"}, "bad", False),
+        ({"level": None, "rssi": -65}, "bad", True),
+        ({"level": None, "name": "tank"}, "bad", True),
+        ({"level": "E-17", "celsius": 20}, "bad", True),
+        ("unavailable", "bad", True),
+        ({"level": None, "celsius": 20}, "good", False),
+        ({"level": "2.5", "error": None, "limit": "n/a"}, "good", False),
+        ({"rssi": -65}, "good", False),
+    ],
+)
+def test_a_device_without_a_valid_reading_is_reported(
+    tmp_path: Path, message: Any, state: str, is_reported: bool
+) -> None:
+    plant = Plant(tmp_path, version=1)
+    plant.after(1, tank={"level": 2.5})
+    asyncio.run(plant.table.save())
+    plant.start_system()
+    plant.after(7, tank=message)
+    assert (plant.states(), plant.failures()) == ([state], ["device:tank"] * is_reported)
+    plant.after(90, tank={"level": 2.6})
+    assert (plant.states(), plant.failures()) == (["good"], [])
+
+
+@pytest.mark.parametrize(("keys", "kind"), [("", "unknown"), ("device_interval: changes", "on_change")])
+def test_a_silent_device_of_unknown_kind_is_in_doubt(tmp_path: Path, keys: str, kind: str) -> None:
+    plant = Plant(tmp_path, keys)
+    plant.after(1, tank={"level": 2.5})
+    assert not plant.devices()[0].doubt
+    plant.after(600)
+    (device,) = plant.devices()
+    assert (device.state, device.kind, bool(device.doubt)) == ("good", kind, kind == "unknown")

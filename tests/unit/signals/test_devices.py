@@ -109,6 +109,6 @@ def test_keys_and_units_reach_other_nodes_unchanged(tmp_path: Path) -> None:
 
 
 def test_a_device_with_only_nulls_is_bad(tmp_path: Path) -> None:
-    _, table = filled(tmp_path, ("a", b'{"x":null}'), ("b", b"null"), ("c", b'{"x":null,"y":0}'), ("d", b'"null"'))
+    _, table = filled(tmp_path, ("a", b'{"x":null}'), ("b", b"null"), ("c", b'{"x":null,"y":0}'), ("d", b'"nullify"'))
     assert [device.quality for device in devices(table)] == ["bad", "bad", "good", "good"]
     assert keys(table, only_bad=True) == ["a", "b"]

@@ -124,13 +124,18 @@ def devices_view(response: Devices, display: Display) -> list[str]:
         readings = [_reading_text(entry) for entry in device["readings"] if entry["field"] not in labels]
         if len(readings) > READINGS_SHOWN:
             readings[READINGS_SHOWN:] = ["…"]
+        details = device["reason"] or ", ".join(readings)
+        if doubt := device.get("doubt"):
+            details += f" ({doubt})"
         rows.append(
             [
                 one_line(strip_controls(on_node(device["key"] or short(device["stage"]), device["node"]))),
-                display.paint(state, QUALITY_COLOURS.get(state, "")),
+                display.paint("unconfirmed", "yellow")
+                if doubt
+                else display.paint(state, QUALITY_COLOURS.get(state, "")),
                 age(device["at"], display) if device["at"] else "",
                 one_line(strip_controls(" ".join(f"{name}={value}" for name, value in labels.items()))),
-                one_line(strip_controls(device["reason"] or ", ".join(readings))),
+                one_line(strip_controls(details)),
             ]
         )
     return columns(["DEVICE", "STATE", "AGE", "LABELS", "DETAILS"], rows, display) if rows else ["no devices"]

@@ -138,7 +138,7 @@ def accepted_acknowledgements(
             is_current = bool(alert.taken_by)
         else:
             is_original = split_node(item.about)[1] == sender  # which may be much older than its copy here
-            began_at = alert.since_at - SKEW_S * alert.problem.shared
+            began_at = alert.observed_at - SKEW_S * alert.problem.shared
             if (occurrence := alert.problem.occurrence) and occurrence.rearms and item.at < occurrence.at:
                 continue
             is_current = item.at >= alert.resumed_at and (is_original or item.at >= began_at)

@@ -62,6 +62,7 @@ class Findings(Struct, frozen=True):
     well: Mapping[str, str]
     silences: SilenceIndex = SilenceIndex(())
     expired: SilenceIndex = SilenceIndex(())
+    predecessors: Mapping[str, Alert] = {}  # by the ID of the alert that takes over their acknowledgement
 
 
 def judge(
@@ -70,6 +71,9 @@ def judge(
     """Return the alerts to raise, repeat and resolve, or None if there are none."""
     problems = {problem.about: problem for problem in findings.problems}
     raised = _due_alerts(alerts, problems.values(), memory, settings, now)
+    for id in raised.keys() & findings.predecessors.keys():
+        old = findings.predecessors[id]
+        raised[id] = replace(raised[id], taken_by=old.taken_by, taken_at=now.wall, note=old.note, taken_serial=1)
     solved = dict[str, str]()
     untold = {id for id, alert in alerts.items() if _retell_in_s(alert, settings, now) < inf}
     for subject, reason in findings.well.items():
@@ -144,10 +148,17 @@ def _due_alerts(
         has_room = counts[_quota(problem)] < (GROUPED_MAX if is_grouped else ALERTS_MAX)
         is_due = problem.period is not None or age_s >= _wait_s(problem.about, memory, settings)
         if problem.about not in alerts and has_room and is_due:
-            since_at = min(max(problem.period[0], 0.0), now.wall) if problem.period else now.wall - age_s
+            since_at = min(_start_of(problem) or now.wall - age_s, now.wall)
             raised[problem.about] = Alert(problem, since_at, now.wall, now.wall)
             counts[_quota(problem)] += 1
     return raised
+
+
+def _start_of(problem: Problem) -> float | None:
+    """An alarm starts with its episode. Other problems have only been observed since some time."""
+    if problem.period:
+        return max(problem.period[0], 0.0)
+    return problem.occurrence.since_at if problem.occurrence else None
 
 
 def _quota(problem: Problem) -> str:
@@ -164,7 +175,7 @@ def _change(
         return AlertChange(problem, False, (silence.ended_at or silence.until_at) if silence else now.wall)
     updated = replace(alert.problem, severity=problem.severity, kind=problem.kind, group=problem.group)
     updated = replace(updated, is_standby=problem.is_standby, labels=problem.labels, devices=problem.devices)
-    updated = replace(updated, has_summary=problem.has_summary)
+    updated = replace(updated, has_summary=problem.has_summary, basis=problem.basis, blinds=problem.blinds)
     return None if (updated, is_silenced) == (alert.problem, alert.is_silenced) else AlertChange(updated, is_silenced)
 
 

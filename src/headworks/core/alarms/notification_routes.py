@@ -77,11 +77,16 @@ def _delay_s(routes: list[AlertRoute], problem: Problem) -> float:
 
 
 def _matches(route: AlertRoute, problem: Problem) -> bool:
-    if route.severity and problem.severity not in route.severity:
-        return False
-    if route.labels and not has_labels(problem, route.labels, on_all_devices=False):
+    """An outage also goes where the alarms would go that it prevents. Unless it names devices, it concerns all."""
+    fits_labels = not route.labels or has_labels(problem, route.labels, on_all_devices=False)
+    if fits_labels and _selects(route, split_alarm_id(problem.about)[0], problem.severity):
+        return True
+    return (fits_labels or not problem.devices) and any(_selects(route, *rule) for rule in problem.blinds)
+
+
+def _selects(route: AlertRoute, rule: str, severity: str) -> bool:
+    if route.severity and severity not in route.severity:
         return False
     if not route.rules:
         return True
-    rule = split_alarm_id(problem.about)[0]
     return bool(rule) and any(fnmatchcase(rule, short(pattern)) for pattern in route.rules)

@@ -224,7 +224,7 @@ def _has_reopened(notice: Notice, outbox: Outbox, peers: Sequence[PeerOutbox]) -
 def _is_same_episode(notice: Notice, receipt: Receipt, peers: Sequence[PeerOutbox]) -> bool:
     """An open receipt may be left over from a server that failed before it could report the recovery."""
     is_tracked_by_peer = any(notice.id in peer.open or notice.id in peer.resolving for peer in peers)
-    episode_s = notice.at - notice.alert.since_at
+    episode_s = notice.at - notice.alert.observed_at
     was_sent_during_episode = abs(receipt.at - notice.at) <= episode_s + SKEW_S
     return is_tracked_by_peer or was_sent_during_episode
 

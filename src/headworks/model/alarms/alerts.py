@@ -22,6 +22,7 @@ class Occurrence(msgspec.Struct, frozen=True):
     serial: int
     at: float
     rearms: bool = False
+    since_at: float = 0.0  # the start of the violation, which is also that of its episode
 
 
 class Problem(msgspec.Struct, frozen=True):
@@ -47,6 +48,8 @@ class Problem(msgspec.Struct, frozen=True):
     items: tuple[int, ...] = ()  # see `Condition.items`
     period: tuple[float, float] | None = None  # see `Condition.period`
     has_summary: bool = False  # see `Condition.has_summary`
+    basis: str = ""  # of an alarm: see `RuleSpec.basis`
+    blinds: tuple[tuple[str, str], ...] = ()  # the name and the severity of each rule that it keeps from working
 
 
 class AlertChange(msgspec.Struct, frozen=True):
@@ -74,6 +77,11 @@ class Alert(msgspec.Struct, frozen=True):
     is_untold: bool = False  # a new violation awaits its message
     is_recurrence: bool = False  # the message at `told_at` reports a new violation
     summary_since_at: float = 0.0  # the start of its summary, which an earlier member may have begun
+
+    @property
+    def observed_at(self) -> float:
+        """When this node noticed the problem. An alarm starts at the time of a record, which may be much earlier."""
+        return self.raised_at if self.problem.occurrence and not self.problem.period else self.since_at
 
     def is_acknowledged(self, problem: Problem) -> bool:
         """Whether an acknowledgement covers the problem as it is now."""

@@ -5,6 +5,7 @@ Read next: `config/building/alert_rules.py`, `stage/alarms/alert_rule.py`.
 
 from __future__ import annotations
 
+from hashlib import blake2b
 from typing import Annotated
 from urllib.parse import quote, unquote
 
@@ -51,6 +52,15 @@ class RuleSpec(msgspec.Struct, frozen=True):
         """The principal field of `when`, if any, and the first number with which it is compared."""
         limits = (threshold.value for threshold in thresholds_in(self.when))
         return next(iter(fields_in(self.when)), ""), next(limits, None)
+
+    @property
+    def expressions_digest(self) -> str:
+        """Changes with `when` and `until`."""
+        return _digest(self.when, self.until)
+
+    def basis(self, topic: str) -> str:
+        """A digest of the meaning of the rule's alarms, by which they are recognized after a rename."""
+        return _digest(topic, self.when, self.until, self.by, self.silent_s)
 
     @property
     def sql(self) -> str:
@@ -113,6 +123,8 @@ class Alarms(msgspec.Struct, frozen=True):
     is_idle: bool = False  # the rule has no state for any key, so it has no device to retire
     dropped: list[str] = []  # the listed alarms that a reset has ended without a recovery
     undecided: tuple[int, ...] = ()  # a checksum for each limit that a key lacks
+    is_starting: bool = False  # the rule has not judged the current values yet
+    expressions_digest: str = ""  # with the labels that the node had when the rule started
 
 
 class AlarmDetail(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -141,6 +153,10 @@ class KeysToRetire(msgspec.Struct, frozen=True):
     keys: dict[str, tuple[str, float]]
     is_stored: bool = True  # otherwise the violations must be reported again
     schema: str = "hw.stage.alarms/1"
+
+
+def _digest(*settings: object) -> str:
+    return blake2b(ascii(settings).encode(), digest_size=6).hexdigest()
 
 
 def alarm_id(rule: str, key: str) -> str:

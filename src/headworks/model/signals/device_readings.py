@@ -2,7 +2,8 @@
 
 Records stay encoded until someone asks for them, because most are replaced unseen. A stage numbers its updates, and
 each response has the highest number that the system process holds. So after a crash of that process, the stage resends
-exactly what the snapshot lacks. Read next: `stage/signals/feed.py` and `signals/table.py`.
+exactly what the snapshot lacks. If the stage has crashed too, its next run reads that from the topic, from the
+snapshot's `TopicMark` on. Read next: `stage/signals/feed.py` and `signals/table.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import msgspec
 from headworks.model.signals.validity import Recovery
 
 PATH = "/v1/self/stage/devices"
-RECORDS_MAX, BYTES_MAX = 50_000, 16 << 20  # of one stage
+RECORDS_MAX, BYTES_MAX = 120_000, 32 << 20  # of one stage
 RECORD_BYTES_MAX, KEY_BYTES_MAX = 64 << 10, 1000
 HEARTBEAT_S = 10.0  # the longest time between updates
 FROZEN_S = 2.5 * HEARTBEAT_S  # a stage that is silent for longer has not been collecting
@@ -77,6 +78,14 @@ class LatestRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
     number: int
     stored_s: float = 0.0  # on the monotonic clock
     cadence: Cadence = Cadence()
+    is_retained: bool = False  # a broker has kept the message for an unknown time
+
+
+class TopicMark(msgspec.Struct, frozen=True, array_like=True):
+    """The offsets before which the updates cover a stage's records. `producer_id` is -1 if it is unknown."""
+
+    offsets: dict[int, int]
+    producer_id: int = -1
 
 
 class DeviceUpdate(msgspec.Struct, frozen=True):
@@ -90,12 +99,15 @@ class DeviceUpdate(msgspec.Struct, frozen=True):
     records: list[LatestRecord]
     status: SourceStatus | None = None  # None from a stage that has kept running through an update
     sent_s: float = 0.0  # on the monotonic clock
+    mark: TopicMark | None = None
+    restored: list[LatestRecord] | None = []  # those after `missing_since`; None until the stage has read them
 
 
 class DeviceReceipt(msgspec.Struct, frozen=True):
-    """The `after` of the stream's next update."""
+    """The `after` of the stream's next update, and the mark after which records of an earlier stream may be missing."""
 
     number: int
+    missing_since: TopicMark | None = None
 
 
 class LatestRecords:
@@ -103,7 +115,7 @@ class LatestRecords:
 
     def __init__(self) -> None:
         self._records: dict[tuple[str, int], LatestRecord] = {}
-        self._size_bytes = 0
+        self.size_bytes = 0
         self.by_key: dict[str, dict[int, LatestRecord]] = {}  # and then by shape, oldest first
 
     def __iter__(self) -> Iterator[LatestRecord]:
@@ -122,15 +134,15 @@ class LatestRecords:
             identity = record.key, record.shape
             if (old := self._records.pop(identity, None)) is None:
                 shapes = self.by_key.setdefault(record.key, {})
-                self._size_bytes += len(record.key) + len(record.value)
+                self.size_bytes += len(record.key) + len(record.value)
             else:
                 shapes = self.by_key[record.key]
-                self._size_bytes += len(record.value) - len(old.value)
+                self.size_bytes += len(record.value) - len(old.value)
                 if len(shapes) > 1:
                     del shapes[record.shape]
             self._records[identity] = shapes[record.shape] = record
         count = len(self._records)
-        while len(self._records) > RECORDS_MAX or self._size_bytes > BYTES_MAX:
+        while len(self._records) > RECORDS_MAX or self.size_bytes > BYTES_MAX:
             for record in list(islice(self, count // 100 + 1)):
                 self.remove(record)
         return count - len(self._records)
@@ -138,7 +150,7 @@ class LatestRecords:
     def remove(self, record: LatestRecord) -> None:
         """Remove the record with this key and shape, if there is one."""
         if (old := self._records.pop((record.key, record.shape), None)) is not None:
-            self._size_bytes -= len(old.key) + len(old.value)
+            self.size_bytes -= len(old.key) + len(old.value)
             del self.by_key[old.key][old.shape]
             if not self.by_key[old.key]:
                 del self.by_key[old.key]

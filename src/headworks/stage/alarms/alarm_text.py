@@ -10,7 +10,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from headworks.foundation.control_characters import escape_controls
-from headworks.model.alarms.rules import PLACEHOLDER, Alarm, AlarmDetail, Violation
+from headworks.foundation.durations import span
+from headworks.model.alarms.rules import PLACEHOLDER, Alarm, AlarmDetail, RuleSpec, Violation
 from headworks.model.alarms.thresholds import fields_in
 from headworks.records.typed_records import decode_fields, field_text
 from headworks.streams.log.record_batch import Record
@@ -34,6 +35,19 @@ def render_message(template: str, subject: str, record: Record | None) -> str:
         return f"{value:.{decimals}f}" if decimals and _is_number(value) else _shown(value)
 
     return re.sub(PLACEHOLDER, substitute, template)[:TEXT_CHARS_MAX]
+
+
+def alarm_text(spec: RuleSpec, topic: str, name: str | None, sample: str) -> str:
+    """The text of the alarm of a key, or of the whole topic if `name` is None."""
+    if name is None:
+        matching = "matching " * bool(spec.key or spec.where)
+        return f"{topic} has had no {matching}records for {span(spec.silent_s)}"
+    if spec.message:
+        message = sample if spec.when else render_message(spec.message, name or topic, None)
+        return with_subject(spec.message, name or topic, message)
+    if spec.when:
+        return f"{name or topic} has {sample}"
+    return f"{name or 'a sender without a key'} has sent nothing for {span(spec.silent_s)}"
 
 
 def missing_fields(template: str, record: Record | None) -> set[str]:

@@ -6,6 +6,9 @@ whole topic is silent, that is one alarm.
 
 Each firing begins a violation (`violations.py`), and so does a key in alarm that crosses another limit instead.
 
+A rule that is new or has changed also judges the current values (`current_values.py`), because a device that reports
+only changes may never send again. An invalid reading ends no alarm (`invalid_readings.py`).
+
 A late record is skipped, unless `late_runs.py` finds that the clock of its key was set back.
 
 Read next: `rule_delivery.py`, which drives the timers; `system/alarms/rule_conditions.py`, which raises the conditions.
@@ -25,7 +28,6 @@ from msgspec.structs import replace
 
 from headworks.connector_api.claims import digest
 from headworks.errors import Refused
-from headworks.foundation.durations import span
 from headworks.model.alarms.alerts import Occurrence
 from headworks.model.alarms.rules import (
     ALARMS_MAX,
@@ -38,19 +40,22 @@ from headworks.model.alarms.rules import (
     Violation,
 )
 from headworks.model.scheduling.predicate import parse
+from headworks.model.signals.device_readings import RECORDS_MAX
 from headworks.model.stage.record_counts import Outcome, RecordCounts
-from headworks.records.event_order import is_imported, is_late, order_ms
+from headworks.records.event_order import RETAINED, is_imported, is_late, order_ms, queued_ms
 from headworks.records.record_fields import RecordFields
 from headworks.records.truncation import is_marker
+from headworks.signals.readings import quality_of
 from headworks.stage.alarms.alarm_text import (
     alarm_detail,
+    alarm_text,
     excerpt,
     key_text,
     missing_fields,
     render_message,
     summary_of,
-    with_subject,
 )
+from headworks.stage.alarms.current_values import CurrentValue, CurrentValues
 from headworks.stage.alarms.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
 from headworks.stage.alarms.key_intervals import GAP_MS_MIN, KeyInterval
 from headworks.stage.alarms.key_patterns import KeyPatterns
@@ -58,7 +63,8 @@ from headworks.stage.alarms.labelled_keys import LabelledKeys
 from headworks.stage.alarms.late_runs import GRACE_S, HeldVerdict, LateRun
 from headworks.stage.alarms.measurements import Measurements
 from headworks.stage.alarms.other_keys import with_latest, without_latest
-from headworks.stage.alarms.subjects import KeySubject, NewestTimes, Timers
+from headworks.stage.alarms.silent_keys import silent_subjects
+from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, KeySubject, NewestTimes, Timers
 from headworks.stage.alarms.undecided_keys import UndecidedKeys
 from headworks.stage.alarms.verdicts import (
     DECISIVE,
@@ -73,6 +79,7 @@ from headworks.stage.alarms.verdicts import (
 )
 from headworks.stage.alarms.violations import UNREPORTED_PREFIX, UnreportedViolations, begun_by, event_time, with_peak
 from headworks.stage.notices import LASTS_S, Notices
+from headworks.stage.signals.background_source import first_few
 from headworks.stage.signals.device_time import AHEAD_S_MAX, arrival_ms_of
 from headworks.stage.transforms.late_keys import ClocksSetBack, LateKeys
 from headworks.stage.transforms.state_store import StateStore
@@ -83,10 +90,10 @@ from headworks.streams.log.record_batch import Record
 LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
 PRECISION = 0.05  # times are stored after this fraction of the rule's duration, not with each record
 UNMATCHED_S = 60.0  # a `key` pattern is reported once other keys have been arriving for this long
-TIMED_KEYS_MAX = 10_000  # the most recently active keys, whose newest timestamp is stored
 BATCH_RECORDS_MIN = 4  # fewer are faster one by one
 TIMES_SAVE_S_MIN, TIMES_SAVED_PER_S = 10.0, 20  # the more keys, the less often their timestamps are stored
 SAMPLE_BYTES_MAX = 200
+UNKNOWN_DURATION = " (duration unknown, because the messages were queued during an outage)"
 _TOPIC, _KEY = b"topic", SUBJECT_PREFIX  # the entry of the whole topic, and the prefix of the subjects
 _TIMES = b"times"
 _UNTIMED = -1  # instead of the timestamp of a clock that has been set back since; only the timer measures `for`
@@ -99,10 +106,13 @@ class AlertRule:
     """A `Transform` from the records of a topic to the transitions of a rule. Other threads may read `alarms`."""
 
     def __init__(self, spec: RuleSpec, topic: str, *, edition: int = 1, late_s: float = 0.0) -> None:
+        self._expressions_digest = spec.expressions_digest
         spec, self.latest = without_latest(spec, late_s)
         self._spec, self._topic, self._sql = spec, topic, Evaluator(spec, edition=edition)
         settings = topic, spec.key, spec.by, spec.where, str(bool(spec.when)), *sorted(spec.labels)
         self.store = StateStore(f"rule {digest(*settings)}")
+        self._definition = digest(*settings, self._expressions_digest, spec.listed_labels)
+        self._judged_at: float | None = None  # during `judge_current`, whose records are older than their transitions
         self._labelled = LabelledKeys(spec) if spec.labels else None
         self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
         self._listed_at, self._notices = dict[bytes, float](), Notices()
@@ -114,7 +124,7 @@ class AlertRule:
         self.alarms: Alarms | None = None
         self._detailed = list[tuple[bytes, KeySubject]]()  # the oldest alarms, as of the last check
         self._latest = dict[bytes, Record]()  # of the keys in alarm
-        self._keyed_topic = topic if spec.when and not (spec.by or spec.where) else ""
+        self._keyed_topic = "" if spec.by or spec.where else topic if spec.when else f"{topic} silence"
         self._dropped = list[str]()
         self._started_at = time.time()
         self._arrived_at = dict[bytes, float]()  # wall clock, of the latest record of each key that has state
@@ -172,9 +182,10 @@ class AlertRule:
         entries = self.store.entries
         old = msgspec.msgpack.decode(entries[_TOPIC], type=Timers) if _TOPIC in entries else Timers(KeySubject())
         is_valid = bool(self._keyed_topic) and old.keyed_topic == self._keyed_topic and not is_rewound
-        firing = [(old.topic.fired_at, "")] if old.topic.is_firing else []
+        firing = [(old.topic.fired_at, "")] if old.topic.is_firing and not is_valid else []
         self.unreported = UnreportedViolations(self.store)
-        self._end_violation(old.topic, time.time(), "rule changed")
+        if not is_valid:
+            self._end_violation(old.topic, time.time(), "rule changed")
         for key in [key for key in entries if key.startswith(_KEY)]:
             if not (is_valid and fnmatchcase(key[1:].decode(errors="replace"), self._spec.key or "*")):
                 if (subject := _decode(entries[key])).is_firing:
@@ -200,11 +211,82 @@ class AlertRule:
         self._newest_ms = times.by_key
         self._intervals = {key: item for key, item in zip(times.by_key, times.intervals, strict=False) if item}
         self._times_due_at = 0.0
+        self._restored_ms = dict(self._newest_ms) if self.is_starting else {}
         self.is_current = False  # whether records are applied as they arrive, and not from a backlog
         self._key_matches.clear()
         self.unreported = UnreportedViolations(self.store)
 
+    @property
+    def is_starting(self) -> bool:
+        """Whether `judge_current` is due. A trigger must not run its task for an old record."""
+        return self.timers.judged != self._definition and self._spec.notifies and self.latest is None
+
+    def judge_current(self, current: CurrentValues) -> list[Record]:
+        """Judge the keys that have sent nothing since `restore`. The rule must have read all of these records."""
+        values = [value for value in current.values if not 0 < self._spec.forget_s <= value.device.age_s]
+        batch = DecodedBatch(self._rated([value.record for value in values]))
+        excluded = self._excluded_by_labels(batch)
+        newest = {record.key: number for number, record in enumerate(batch)}
+        excluded = {number for number, record in enumerate(batch) if newest[record.key] in excluded}
+        transitions = self._drop(subject_of(batch[number]) for number in excluded if not self._spec.by)
+        decided = dict[bytes, tuple[CurrentValue, Verdict]]()
+        older = (number for number, record in enumerate(batch) if newest[record.key] != number)
+        excluded.update(
+            number for number in older if quality_of(batch[newest[batch[number].key]].value or b"") == "bad"
+        )
+        selected = _cleared(self._select(batch), excluded) if batch else b""
+        for number, key, verdict in self._sql.evaluate_selected(batch, selected):
+            if verdict != (None, None) or not self._spec.when or key not in decided:
+                decided[key] = values[number]._replace(record=batch[number]), verdict
+        self._judged_at = time.time()
+        if self._spec.when:
+            for key, (value, verdict) in decided.items():
+                transitions += self._judge_value(key, value, verdict)
+                if current.inherited and key_text(key[1:]) in current.inherited:
+                    transitions += self._inherit(key, value.record, verdict)
+        else:
+            silent = {key: value for key, (value, _) in decided.items()}
+            for key, subject in silent_subjects(silent, current.inherited, self.timers, self.store.entries, self._spec):
+                self._arrived_at[key] = time.time() - silent[key].device.age_s
+                self._put(key, subject)
+        if current.unread:
+            names = first_few([key_text(key.encode()) for key in current.unread])
+            self._notices.add("unread", f"the end of {self._topic} has no value of {names}, so none was judged")
+        self._judged_at, self._restored_ms = None, {}
+        self.timers.judged = self._definition
+        self._save_timers(is_urgent=True)
+        return transitions
+
+    def _judge_value(self, key: bytes, value: CurrentValue, verdict: Verdict) -> list[Record]:
+        record, newest_ms = value.record, self._newest_ms.get(shortened(key), 0)
+        if value.device.is_overdue or newest_ms != self._restored_ms.get(shortened(key), 0):
+            return []
+        if is_late(order_ms(record), newest_ms):
+            if not value.is_ordered:
+                return []
+            record = record._replace(timestamp_ms=newest_ms)
+        result = self._apply_evaluated(key, record, verdict)
+        return result if isinstance(result, list) else []
+
+    def _inherit(self, key: bytes, record: Record, verdict: Verdict) -> list[Record]:
+        """Continue an alarm that the rule has raised under its former name, unless the key has recovered."""
+        subject = _decode(stored) if (stored := self.store.entries.get(key)) else KeySubject(self.timers.now)
+        has_newer_record = self._newest_ms.get(shortened(key), 0) > order_ms(record)
+        verdict, _ = self._decide(KeySubject(is_firing=True), record, verdict)
+        if subject.is_firing or (subject.since_at is None and (has_newer_record or verdict.recovers == 1)):
+            return []
+        if subject.since_at is None:
+            subject.sample, subject.pending = self._onset(key, record)
+        transition = self._toggle(key, subject, time.time())
+        self._put(key, subject)
+        return [transition]
+
+    def _rated(self, records: Sequence[Record]) -> Sequence[Record]:
+        invalid = self._measurements.invalid
+        return list(map(invalid.rated, records)) if invalid.needs_rating else records
+
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
+        records = self._rated(records)
         if self.latest is not None:
             records = [with_latest(record, self.latest) for record in records]
         transitions, failed = list[Record](), dict[int, str]()
@@ -252,7 +334,8 @@ class AlertRule:
     def can_skip(self) -> bool:
         """Whether the rule supports `skip`. Its cost for a record is then small and bounded."""
         is_plain = self._sql.plain_limits is not None and self._sql.takes_batches and self._labelled is None
-        return is_plain and self.latest is None and (self.timers.has_matched or not self._spec.key)
+        adds_fields = self.latest is not None or self._measurements.invalid.needs_rating
+        return is_plain and not adds_fields and (self.timers.has_matched or not self._spec.key)
 
     def skip(self, whole: DecodedBatch, patterns: KeyPatterns) -> RecordCounts | None:
         """`apply` for a batch that changes no stored state. Returns None and applies nothing if it might."""
@@ -378,7 +461,7 @@ class AlertRule:
             return self._record_arrival(key, subject, record)
         causes: Sequence[str] = ()
         if subject is not None and (subject.is_firing or subject.since_at is not None or subject.late):
-            verdict, causes = self._measurements.decide(record, verdict, subject.causes)
+            verdict, causes = self._decide(subject, record, verdict)
         elif verdict.violates:
             _, causes = self._measurements.decide(record, verdict, ())
         has_verdict = verdict.violates is not None or verdict.recovers is not None
@@ -397,6 +480,16 @@ class AlertRule:
         if has_verdict or not is_late(order_ms(record), self._newest_ms.get(shortened(key), 0)):
             subject.causes = tuple(causes)
         return self._apply_current(key, subject, record, verdict)
+
+    def _decide(self, subject: KeySubject, record: Record, verdict: Verdict) -> tuple[Verdict, Sequence[str]]:
+        """An invalid reading ends no alarm, not even the one that it raises by ending the wait for `for`."""
+        verdict, causes = self._measurements.decide(record, verdict, subject.causes)
+        if verdict.recovers != 1 or not (valid := self._measurements.without_invalid(record, subject.causes)):
+            return verdict, causes
+        return valid if subject.is_firing else (Verdict(verdict.violates, valid[0].recovers), causes)
+
+    def _event_time(self, record: Record) -> float:
+        return self._judged_at or event_time(record)
 
     def _advance_time(self, key: bytes, subject: KeySubject | None, time_ms: int) -> bool:
         """Make a timestamp the newest of its key. Returns false if it is late."""
@@ -463,7 +556,7 @@ class AlertRule:
         return transitions
 
     def _limit_times(self) -> None:
-        if len(self._newest_ms) > 2 * TIMED_KEYS_MAX:
+        if len(self._newest_ms) > (RECORDS_MAX if self.is_starting else 2 * TIMED_KEYS_MAX):
             self._newest_ms = self._most_recent_times()
             self._intervals = {key: item for key, item in self._intervals.items() if key in self._newest_ms}
 
@@ -487,6 +580,7 @@ class AlertRule:
         if verdict.violates and subject.since_at is None and not subject.is_firing:
             subject.since_ms = time_ms
             subject.since_arrival_ms = arrival_ms_of(record) if self._spec.for_s else None
+            subject.queued_ms = queued_ms(record) if self._spec.for_s and not self._judged_at else 0
             subject.since_at = now
             subject.sample, subject.pending = self._onset(key, record)
             subject.raised_by = subject.causes
@@ -495,10 +589,10 @@ class AlertRule:
             and subject.is_firing
             and self._measurements.is_superseded(subject.raised_by, subject.causes)
         ):
-            self._end_violation(subject, event_time(record), "superseded")
+            self._end_violation(subject, self._event_time(record), "superseded")
             subject.sample, subject.pending = self._onset(key, record)
             subject.raised_by = subject.causes
-            self._begin_violation(key, subject, event_time(record))
+            self._begin_violation(key, subject, self._event_time(record))
         elif verdict.violates and subject.is_firing and subject.violation:
             subject.violation = with_peak(subject.violation, record, self._measurements)
         elif verdict.violates and subject.pending:
@@ -506,7 +600,13 @@ class AlertRule:
         held_ms = 0 if subject.since_ms == _UNTIMED else time_ms - subject.since_ms
         if not held_ms and subject.since_at is not None and subject.since_arrival_ms:  # the clock may be frozen
             held_ms = (arrival_ms_of(record) or 0) - subject.since_arrival_ms
-        transitions = self._apply_verdict(key, subject, verdict, held_ms, event_time(record))
+        is_cut_short = subject.since_at is not None and verdict.violates == 0 and held_ms <= self._spec.for_s * 1000
+        if is_cut_short and held_ms + subject.queued_ms > self._spec.for_s * 1000:
+            held_ms += subject.queued_ms
+            subject.sample += UNKNOWN_DURATION
+            if subject.pending and subject.pending.headline:
+                subject.pending = replace(subject.pending, headline=subject.pending.headline + UNKNOWN_DURATION)
+        transitions = self._apply_verdict(key, subject, verdict, held_ms, self._event_time(record))
         self._put(key, subject)
         return transitions
 
@@ -531,7 +631,7 @@ class AlertRule:
         """The sample and the violation, for the first violating record of a key."""
         spec = self._spec
         exceeded = self._measurements.exceeded(record, spec.message)
-        violation = begun_by(record, exceeded)
+        violation = begun_by(record, exceeded, self._judged_at)
         if not spec.message:
             summary = summary_of(violation, spec.when, record)
             violation = replace(violation, headline=f"{key_text(key[1:]) or self._topic}: {summary}")
@@ -547,7 +647,9 @@ class AlertRule:
         return f"{self._spec.when[:200]}: {excerpt(record.value or b'', SAMPLE_BYTES_MAX)}"
 
     def _record_arrival(self, key: bytes, subject: KeySubject | None, record: Record) -> list[Record]:
-        timers, transitions = self.timers, []
+        timers, transitions = self.timers, list[Record]()
+        if subject is not None and RETAINED in record.headers:  # no sign of life
+            return transitions
         # A long pause counts only in part, or all keys would be overdue when the first one returns.
         timers.heard_s += min(timers.now - timers.topic.seen_at, self._spec.silent_s / 2)
         timers.topic.seen_at = timers.now
@@ -603,8 +705,9 @@ class AlertRule:
         oldest = self._detailed[:ALARMS_MAX]
         newest_at = max((subject.fired_at for _, subject in listed), default=0.0)
         self.alarms = Alarms(
-            [self._alarm(*pair) for pair in oldest], len(listed) - len(oldest), newest_at, dropped=self._dropped
-        )
+            [self._alarm(*pair) for pair in oldest], len(listed) - len(oldest), newest_at, dropped=self._dropped,
+            is_starting=self.is_starting, expressions_digest=self._expressions_digest,
+        )  # fmt: skip
         return transitions
 
     def _forget(self, key: bytes, *, outcome: str = "retired") -> list[Record]:
@@ -678,25 +781,13 @@ class AlertRule:
 
     def _alarm(self, key: bytes, subject: KeySubject) -> Alarm:
         name = "" if key == _TOPIC else key_text(key[1:])
-        text = self._text(key, name, subject.sample)
+        text = alarm_text(self._spec, self._topic, None if key == _TOPIC else name, subject.sample)
         if (violation := subject.violation) is None:
             return Alarm(name, text)
         if self._edition > 1:
             text = violation.headline or text
-        occurrence = Occurrence(violation.serial, violation.raised_at, rearms=self._edition > 1)
+        occurrence = Occurrence(violation.serial, violation.raised_at, self._edition > 1, violation.since_at)
         return Alarm(name, text, occurrence, violation.record_key, violation.label_candidates)
-
-    def _text(self, key: bytes, name: str, sample: str) -> str:
-        spec = self._spec
-        if spec.message and key != _TOPIC:
-            message = sample if spec.when else render_message(spec.message, name or self._topic, None)
-            return with_subject(spec.message, name or self._topic, message)
-        if spec.when:
-            return f"{name or self._topic} has {sample}"
-        if key == _TOPIC:
-            matching = "matching " * bool(spec.key or spec.where)
-            return f"{self._topic} has had no {matching}records for {span(spec.silent_s)}"
-        return f"{name or 'a sender without a key'} has sent nothing for {span(spec.silent_s)}"
 
 
 def _is_resent(record: Record) -> bool:

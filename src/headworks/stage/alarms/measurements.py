@@ -15,6 +15,7 @@ from headworks.model.alarms.rules import RuleSpec
 from headworks.records.sql.predicates import Comparison, Predicate, bare_field
 from headworks.records.typed_records import decode_fields
 from headworks.stage.alarms.alarm_text import field_of, number_of
+from headworks.stage.alarms.invalid_readings import InvalidReadings
 from headworks.stage.alarms.verdicts import Verdict
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Record
@@ -42,6 +43,7 @@ class Measurements:
         self._bare_readings = {item.reading: bare_field(item.reading) for item in self._comparisons}
         self.has_limit_fields = any(len(fields) > 1 for fields in self._fields[: self._count])
         self._edition = edition
+        self.invalid = InvalidReadings(spec)
         self._sql: Sql | None = None
         self._last: tuple[Record, list[Measurement]] | None = None
 
@@ -71,7 +73,22 @@ class Measurements:
         """Replace the nulls in the verdict of a violating key where possible, and update its causes."""
         if None not in verdict and self._count == 1:
             return verdict, causes
-        measurements = self._measure(record)
+        return self._decide(self._measure(record), verdict, causes)
+
+    def without_invalid(self, record: Record, causes: Sequence[str]) -> tuple[Verdict, Sequence[str]] | None:
+        """`decide` for a record that does not violate, as if its invalid readings were missing. None if it has none."""
+        if self.invalid.is_doubtful(record):
+            return Verdict(None, None), causes
+        is_invalid = [self.invalid.lacks_input(item, record) for item in self._comparisons]
+        if not any(is_invalid):
+            return None
+        pairs = zip(self._measure(record), is_invalid, strict=True)
+        measurements = [item._replace(result=None, value=None) if is_void else item for item, is_void in pairs]
+        return self._decide(measurements, Verdict(None, None), causes)
+
+    def _decide(
+        self, measurements: Sequence[Measurement], verdict: Verdict, causes: Sequence[str]
+    ) -> tuple[Verdict, Sequence[str]]:
         when, until = measurements[: self._count], measurements[self._count :]
         present = {name for item in when if item.result is not None for name in item.fields[:1]}
         are_known = verdict.violates or any(item.comparison.sql in causes for item in when)  # unless `when` was edited

@@ -24,6 +24,14 @@ from headworks.model.stage.positions import Position
 from headworks.model.stage.record_counts import RecordCounts
 from headworks.stage.alarms.alarm_reports import AlarmReports
 from headworks.stage.alarms.alert_rule import BATCH_RECORDS_MIN, AlertRule
+from headworks.stage.alarms.current_values import (
+    HISTORY_S,
+    CurrentValues,
+    TopicTail,
+    current_values,
+    fetch_rule_start,
+    tail_of,
+)
 from headworks.stage.alarms.decoded_batch import DecodedBatch
 from headworks.stage.alarms.rule_source import RuleSource
 from headworks.stage.alarms.shared_commits import Membership, RuleCommits, SharedCommits
@@ -39,7 +47,7 @@ from headworks.streams.client.interface import END, START, KafkaClient, TopicPar
 from headworks.streams.log.record_batch import Record
 from headworks.unit.calls import variable
 
-HISTORY_S = 300.0
+UNSETTLED_S_MAX = 15.0  # the wait for sources that restore their latest records
 SLOW_OFFSETS_MAX = 1000  # of each partition, which are searched for the recent records of slow clocks
 CHECK_S = 1.0
 WAIT_S_MIN = 0.05  # for records, when a check is due
@@ -77,6 +85,9 @@ class RuleDelivery(StatefulDelivery):
         self._commits = RuleCommits(variable("HEADWORKS_TOKEN"), self._publish_counts)
         self._shared_commits: SharedCommits | None = None  # from the resumption until the rule closes its ends
         self._can_defer = False
+        self._current: CurrentValues | None = None  # until the rule has caught up with them
+        self._tail: TopicTail | None = None
+        self._settled_by = 0.0
 
     @property
     def alarms(self) -> Alarms | None:
@@ -110,6 +121,7 @@ class RuleDelivery(StatefulDelivery):
         super()._resume(known or self._skip_history())
         self._rule.restore()
         self._ticked_at, self._awaited = time.monotonic(), None
+        self._current, self._settled_by = None, self._ticked_at + UNSETTLED_S_MAX
 
     def _reset_state(self, checkpoint: Checkpoint) -> None:
         if not checkpoint.kind.startswith("rule "):  # of an ordinary stage that had this name
@@ -127,7 +139,13 @@ class RuleDelivery(StatefulDelivery):
 
     def _can_skip(self) -> bool:
         """Several partitions must be merged first, and a responder needs frequent steps."""
-        return self._rule.can_skip and self._is_resumed and len(self._positions) == 1 and self._responder is None
+        return (
+            self._rule.can_skip
+            and not self._rule.is_starting
+            and self._is_resumed
+            and len(self._positions) == 1
+            and self._responder is None
+        )
 
     def _can_idle(self) -> bool:
         """Whether the rule has no timers to check, and nothing to commit or report."""
@@ -240,6 +258,8 @@ class RuleDelivery(StatefulDelivery):
     def _check_timers(self) -> None:
         timers, now = self._rule.timers, self._ticked_at
         if self._awaited is None:
+            if self._rule.is_starting and self._current is None:
+                self._current = self._fetch_current()
             offsets = self._topic_target.client.offsets(
                 [(self._source.name, number) for number in self._positions], END
             )
@@ -249,7 +269,12 @@ class RuleDelivery(StatefulDelivery):
             self._awaited = None
         self._rule.is_current = has_caught_up or (self._rule.is_current and timers.now - clocks[0] < STEP_S_MAX)
         began_at = time.thread_time()
-        transitions = self._rule.retire(dict(sorted(self._reports.retiring.values())))
+        transitions = list[Record]()
+        if has_caught_up and self._current is not None:
+            transitions += self._rule.judge_current(self._current)
+            self._current = self._tail = None
+            began_at = time.thread_time()
+        transitions += self._rule.retire(dict(sorted(self._reports.retiring.values())))
         transitions += self._rule.check_timers(*clocks if has_caught_up else (-inf, -inf))
         self._check_at = now + max(CHECK_S, (time.thread_time() - began_at) / TIME_FRACTION)
         if self._store.has_changes:
@@ -259,10 +284,21 @@ class RuleDelivery(StatefulDelivery):
             self._reports.confirm_retired()
         self._publish_alarms()
 
+    def _fetch_current(self) -> CurrentValues | None:
+        """None if the next check should try again. Meanwhile, the rule judges new records."""
+        try:
+            start = fetch_rule_start()
+        except (Error, OSError):
+            return None
+        if not start.is_settled and time.monotonic() < self._settled_by:
+            return None
+        self._tail = tail_of((self._source.name, self._shared.topic_id, start.origin))
+        return current_values(start, self._tail, self._topic_target.client, self._source.name)
+
     def _publish_alarms(self) -> None:
         """The details go first. If they reveal a new retirement, the alarms wait until it has been applied."""
         applied = self._reports.retiring
         self._reports.send()
         if self._rule.alarms is not None and self._reports.retiring.keys() <= applied.keys():
-            is_idle = self._has_read_backlog and not self._rule.has_subjects()
+            is_idle = self._has_read_backlog and not (self._rule.has_subjects() or self._rule.is_starting)
             self._alarms = replace(self._rule.alarms, is_idle=is_idle, undecided=self._rule.undecided)

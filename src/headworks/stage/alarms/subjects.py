@@ -11,6 +11,8 @@ from headworks.model.alarms.rules import Violation
 from headworks.stage.alarms.key_intervals import KeyInterval
 from headworks.stage.alarms.late_runs import LateRun
 
+TIMED_KEYS_MAX = 10_000  # the most recently active keys, whose newest timestamp is stored
+
 
 class Subject(msgspec.Struct, array_like=True, gc=False):
     """The state of a key. Times are on the rule's clock, unless noted."""
@@ -32,6 +34,7 @@ class KeySubject(Subject, array_like=True, gc=False):
     raised_by: tuple[str, ...] = ()  # the causes at the beginning of the violation
     pending: Violation | None = None  # the violation that waits for `for`
     violation: Violation | None = None  # the latest one that has fired
+    queued_ms: int = 0  # by which the record that has `since_ms` may be late
 
 
 class NewestTimes(Subject, array_like=True, gc=False):
@@ -51,3 +54,4 @@ class Timers(msgspec.Struct, array_like=True):
     has_matched: bool = False  # whether any record has matched `key`
     keyed_topic: str = ""  # the topic, if the subjects are its keys and the rule has a threshold
     serial: int = 0  # of the newest violation
+    judged: str = ""  # the digest of the settings with which the rule has judged the current values

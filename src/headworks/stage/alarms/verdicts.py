@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from itertools import compress, product
 from typing import Any, NamedTuple
 
@@ -103,6 +103,18 @@ class Evaluator(Sql):
                 for part in self._uniform_parts(group):
                     self._evaluate_group(part, extents, codes, keys)
         return BatchVerdicts(codes, Subjects.of(keys, batch.times_ms) if self._spec.by else batch.subjects)
+
+    def evaluate_selected(self, batch: DecodedBatch, is_selected: bytes) -> Iterator[tuple[int, bytes, Verdict]]:
+        """The index, subject and verdict of each selected record on which the query does not fail."""
+        verdicts = self.evaluate_batch(batch, is_selected) if batch and self.takes_batches else None
+        for number in compress(range(len(batch)), is_selected):
+            if verdicts and (verdict := VERDICTS.get(verdicts.codes[number])):
+                yield number, verdicts.subjects.keys[number], verdict
+                continue
+            try:
+                yield number, *self.evaluate(batch[number])
+            except Refused:
+                continue
 
     def _evaluate_group(self, group: RecordGroup, extents: GroupExtents, codes: bytearray, keys: list[bytes]) -> bool:
         """Set the codes of its records, and their keys if the rule has `by`. Returns false if the query fails."""

@@ -45,9 +45,9 @@ def event_time(record: Record) -> float:
     return min(now, (arrival_ms_of(record) or inf) / 1000)
 
 
-def begun_by(record: Record, exceeded: Measurement | None) -> Violation:
-    """The violation that begins with a record. It gets its ID when the rule fires."""
-    at = event_time(record)
+def begun_by(record: Record, exceeded: Measurement | None, at: float | None = None) -> Violation:
+    """The violation that begins with a record, by default at its time. It gets its ID when the rule fires."""
+    at = at or event_time(record)
     violation = Violation(
         since_at=at, record_key=record_key_of(record), offset=record.offset, label_candidates=_candidates(record)
     )

@@ -147,6 +147,12 @@ class TopicTarget:
         return self._client
 
     @property
+    def producer_id(self) -> int:
+        """The ID in the batches of a stage with one instance; -1 if it is unknown."""
+        writer = self._writers.get(ALL)
+        return writer.producer_id if isinstance(writer, TransactionalProducer) else -1
+
+    @property
     def unverified(self) -> int:
         """The number of records after the positions of `open` that the topic may already have."""
         return self._way.receipts.unverified if self._way.receipts else 0

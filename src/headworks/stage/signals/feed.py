@@ -8,15 +8,15 @@ from __future__ import annotations
 import os
 import threading
 import time
-import zlib
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from itertools import takewhile
 from operator import attrgetter
 
 import msgspec
 from msgspec.structs import replace
 
-from headworks.errors import Error
+from headworks.errors import Denied, Error, NotFound
 from headworks.model.signals.device_readings import (
     FROZEN_S,
     HEARTBEAT_S,
@@ -31,9 +31,13 @@ from headworks.model.signals.device_readings import (
     LatestRecord,
     LatestRecords,
     SourceStatus,
+    TopicMark,
 )
 from headworks.model.signals.validity import Recovery
+from headworks.records.event_order import RETAINED, is_imported
 from headworks.signals.intervals import after_gap, message_gap_s
+from headworks.stage.signals.topic_tail import shape_of, written_since
+from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
 from headworks.unit.calls import Endpoint, call_once
 
@@ -41,15 +45,24 @@ TIMEOUT_S, RETRY_S = 2.0, 1.0
 SILENCE_FRACTION = 0.1  # heartbeats slow down as a silence grows, so that each device is found overdue in time
 UNNOTICED_S = 2.0  # for which records may have been arriving before `observe` notices that an outage has ended
 _NO_CADENCE = Cadence()
-_decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class DeviceFeed:
-    """One thread adds records, and another sends them."""
+    """One thread adds records, and another sends them. A third restores those of earlier runs, with `connect`."""
 
     def __init__(
-        self, topic: str, source: str, units: dict[str, str], clock: Callable[[], float] = time.monotonic
+        self,
+        topic: str,
+        source: str,
+        units: dict[str, str],
+        clock: Callable[[], float] = time.monotonic,
+        *,
+        connect: Callable[[], KafkaClient] | None = None,
     ) -> None:
+        self._connect = connect
+        self.mark: TopicMark | None = None  # set it only when all records before it have been added
+        self._restored: list[LatestRecord] | None = None
+        self._restoring: threading.Thread | None = None
         self._template = DeviceUpdate(os.urandom(8).hex(), 0, topic, source, units, [])
         self.has_fixed_fields = False  # see `LiveSource`
         self._shapes: dict[bytes | None, int] = {}  # by key, if the fields are fixed
@@ -67,24 +80,25 @@ class DeviceFeed:
 
     def add(self, records: Sequence[Record]) -> None:
         """Note records that the topic has stored."""
-        shape_of = self._fixed_shape if self.has_fixed_fields else _shape
+        shape_in = self._fixed_shape if self.has_fixed_fields else shape_of
         newest = {
-            (key or b"", shape_of(key, value)): (number, value, time_ms)
-            for number, (key, value, _, time_ms, _) in enumerate(records, self._number + 1)
+            (key or b"", shape_in(key, value)): (number, value, time_ms, headers)
+            for number, (key, value, headers, time_ms, _) in enumerate(records, self._number + 1)
             if value and len(value) <= RECORD_BYTES_MAX and len(key or b"") <= KEY_BYTES_MAX
         }
         self._number += len(records)
         self._active_at = now_s = self._clock()
         needs_cadence = not (self.has_fixed_fields and self._status.is_subscription)
         latest = []
-        for (encoded_key, shape), (number, value, time_ms) in newest.items():
+        for (encoded_key, shape), (number, value, time_ms, headers) in newest.items():
             key = encoded_key.decode("utf-8", "replace")
+            is_retained = needs_cadence and RETAINED in headers
             if needs_cadence and (previous := self._latest.get(key, shape)):
                 gap_s = message_gap_s(now_s - previous.stored_s, (time_ms - previous.time_ms) / 1000)
                 cadence = after_gap(previous.cadence, gap_s, is_repetition=value == previous.value)
             else:
                 cadence = _NO_CADENCE
-            latest.append(LatestRecord(key, shape, value, time_ms, number, now_s, cadence))
+            latest.append(LatestRecord(key, shape, value, time_ms, number, now_s, cadence, is_retained))
         latest.sort(key=attrgetter("number"))
         with self._lock:
             self._latest.update(latest)
@@ -93,7 +107,7 @@ class DeviceFeed:
         if (shape := self._shapes.get(key)) is None:
             if len(self._shapes) >= RECORDS_MAX:
                 self._shapes.clear()
-            shape = self._shapes[key] = _shape(key, value)
+            shape = self._shapes[key] = shape_of(key, value)
         return shape
 
     def observe(self, status: SourceStatus) -> None:
@@ -125,11 +139,41 @@ class DeviceFeed:
         self._status = replace(self._status, outage=STOPPED, is_stopped=True)
         self._retry_at = 0.0
 
+    def restore(self, mark: TopicMark) -> None:
+        """Read the records of earlier runs for the next update. After an error, the next receipt asks again."""
+        assert self._connect is not None
+        shape_in = self._fixed_shape if self.has_fixed_fields else shape_of
+        try:
+            with closing(self._connect()) as client:
+                records = written_since(client, self._template.topic, mark, shape_in)
+        except (Denied, NotFound):  # an edge node may not read a shared topic
+            records = []
+        except Error:
+            return
+        epoch_s, before_s = self._clock() - time.time(), self._status.started_s - 0.001
+        self._restored = [
+            LatestRecord(
+                (record.key or b"").decode("utf-8", "replace"),
+                shape_in(record.key, record.value),
+                record.value,
+                record.timestamp_ms,
+                0,
+                min(before_s, epoch_s + record.timestamp_ms / 1000),
+                is_retained=RETAINED in record.headers,
+            )
+            for record in records
+            if record.value and len(record.value) <= RECORD_BYTES_MAX and len(record.key or b"") <= KEY_BYTES_MAX
+            if mark.producer_id >= 0 or not is_imported(record)
+        ]
+
     def update_after(self, number: int) -> DeviceUpdate:
         """The records that a receiver lacks if it has those up to `number`."""
+        mark = self.mark  # before the records, which must cover it
+        restored = self._restored if self._connect else []
         with self._lock:
             records = list(takewhile(lambda record: record.number > number, reversed(self._latest)))
-        return replace(self._template, after=number, records=records[::-1], status=self._status, sent_s=self._clock())
+        update = replace(self._template, after=number, records=records[::-1], mark=mark, restored=restored)
+        return replace(update, status=self._status, sent_s=self._clock())
 
     def send(self) -> None:
         """Send the changes, or a heartbeat if one is due. While the system process is unavailable, they wait."""
@@ -137,7 +181,7 @@ class DeviceFeed:
         if not (endpoint.path and endpoint.token) or now_s < self._retry_at:
             return
         update = self.update_after(self._confirmed)
-        has_news = bool(update.records) or update.status != self._sent_status
+        has_news = bool(update.records) or update.status != self._sent_status or self._restored is not None
         if not has_news and now_s < self._sent_at + self._heartbeat_s(now_s):
             return
         try:
@@ -145,18 +189,17 @@ class DeviceFeed:
         except (Error, OSError):
             self._retry_at = self._clock() + RETRY_S
             return
-        self._confirmed = msgspec.json.decode(response, type=DeviceReceipt).number
+        receipt = msgspec.json.decode(response, type=DeviceReceipt)
+        self._confirmed = receipt.number
         self._sent_at = now_s
         self._sent_status = update.status
+        if receipt.missing_since is None:
+            self._restored = None
+        elif self._restored is None and not (self._restoring and self._restoring.is_alive()):
+            self._restoring = threading.Thread(target=self.restore, args=(receipt.missing_since,), daemon=True)
+            self._restoring.start()
 
     def _heartbeat_s(self, now_s: float) -> float:
         if self._status.is_exhaustive or not self._number:
             return HEARTBEAT_S
         return min(HEARTBEAT_S, SILENCE_FRACTION * (now_s - self._active_at))
-
-
-def _shape(_key: bytes | None, value: bytes) -> int:
-    try:
-        return zlib.crc32(",".join(_decode_fields(value)).encode())
-    except (msgspec.DecodeError, ValueError, RecursionError):
-        return 0

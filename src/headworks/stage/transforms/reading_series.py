@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from decimal import Decimal
 from typing import Any
 
-from headworks.model.signals.device_values import is_placeholder
+from headworks.model.signals.validity import QUALITY, is_outage_marker, quality_named
 from headworks.records.sql.rows import plain_value
 from headworks.records.sql.statements import ALONE, columns_of
 from headworks.records.typed_records import decode_fields
@@ -16,7 +16,6 @@ from headworks.streams.log.record_batch import Record
 
 READINGS_KEPT = 1000  # at least, for records that are late themselves
 SET_BACK_READINGS = 10  # so many in a row before the oldest show that the key's clock was set back
-_QUALITY = "quality"
 
 
 class ReadingSeries:
@@ -76,17 +75,19 @@ class ReadingSeries:
 def readings_in(record: Record, names: Collection[str]) -> dict[str, Any]:
     """The new readings of these case-folded columns. All are None if the record is bad or has no values at all.
 
-    Otherwise a null field counts as a missing one, because a recompute from an archive cannot distinguish them.
+    An outage marker is None too. A null field counts as a missing one, because a recompute from an archive cannot
+    distinguish them.
     """
     fields = {} if record.value is None else decode_fields(record.value)
     if fields is None:
         fields = {ALONE: plain_value(record)}
-    pairs = zip(map(str.casefold, columns_of(fields)), map(_usable, fields.values()), strict=True)
-    values = {name: value for name, value in pairs if value is not None}
-    if not values:
+    pairs = zip(map(str.casefold, columns_of(fields)), fields.values(), strict=True)
+    given = {name: value for name, value in pairs if value is not None}
+    values = {name: _usable(value) for name, value in given.items()}
+    if quality_named(given.get(QUALITY)) == "bad":
+        values = dict.fromkeys(names) | {QUALITY: given[QUALITY]}
+    elif all(value is None for value in values.values()):
         return dict.fromkeys(names)
-    if values.get(_QUALITY) == "bad":
-        values = dict.fromkeys(names) | {_QUALITY: "bad"}
     values["time"] = record.timestamp_ms / 1000
     return {name: values[name] for name in names if name in values}
 
@@ -95,4 +96,4 @@ def _usable(value: Any) -> Any:
     if isinstance(value, Decimal):
         value = float(value)
     is_infinite = value in ("Infinity", "-Infinity") or (isinstance(value, float) and not math.isfinite(value))
-    return None if is_infinite or is_placeholder(value) or isinstance(value, bytes) else value
+    return None if is_infinite or is_outage_marker(value) or isinstance(value, bytes) else value

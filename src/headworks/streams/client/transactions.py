@@ -68,6 +68,11 @@ class TransactionalProducer(Producer):
         self.has_shared_commit = response.shared_commit
         return response.producer_id, response.producer_epoch
 
+    @property
+    def producer_id(self) -> int:
+        """As in the headers of its batches."""
+        return self._producer[0]
+
     def _request(self, api: Any, request: Any) -> Any:
         return self._cluster.ask(api, request)
 

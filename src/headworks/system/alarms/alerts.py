@@ -38,6 +38,7 @@ from headworks.system.alarms.labels import alarm_labels
 from headworks.system.alarms.notifier import Notifier
 from headworks.system.alarms.replication import AlertReplication
 from headworks.system.alarms.rule_conditions import is_idle
+from headworks.system.alarms.rule_relations import predecessors, with_rule_relations
 from headworks.system.context import SystemContext
 from headworks.system.health.sources.units import is_final
 from headworks.system.health.survey import ConditionSurvey
@@ -163,7 +164,7 @@ class AlertWatch:
 
         def is_retired(alert: Alert) -> bool:
             at = retired_at.get(split_alarm_id(alert.problem.about)[1], -inf)
-            return at >= alert.since_at and at != self._outlasted.get(alert.problem.about)
+            return at >= alert.observed_at and at != self._outlasted.get(alert.problem.about)
 
         def resolution(id: str, alert: Alert | None) -> str:
             if id in problems or (id in conditions and split_node(id)[0] != OMITTED_CONDITIONS):
@@ -183,7 +184,7 @@ class AlertWatch:
             silences_in("active", controls, now.wall, node),
             silences_in("expired", controls, now.wall, node),
         )
-        findings = Findings(problems.values(), resolved, active, expired)
+        findings = Findings(problems.values(), resolved, active, expired, predecessors(state))
         if (seen := judge(alerts, findings, self._memory, settings, now)) is not None:
             self._report(replace(seen, at=now.wall), alerts)
         alerts = self._observed_alerts()
@@ -207,7 +208,10 @@ class AlertWatch:
         secondary = consequences(state, conditions.values())
         problems = {id: _problem(item) for id, item in conditions.items() if not item.pending and id not in secondary}
         problems |= {item.id: _problem(item) for item in self._controller.conditions.grouped()}
-        return with_members(problems, state, self.details, self.replication.floods, self._unit_data.devices.labels_of)
+        labels_of = self._unit_data.devices.labels_of
+        return with_rule_relations(
+            with_members(problems, state, self.details, self.replication.floods, labels_of), state
+        )
 
     def _note_outlasted(self, state: State, alerts: dict[str, Alert], retired_at: dict[str, float]) -> None:
         self._outlasted = {id: at for id, at in self._outlasted.items() if id in alerts}

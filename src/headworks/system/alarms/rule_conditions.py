@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 
+from headworks.config.node_name import node_label, node_name
+from headworks.config.node_values import with_rule_values
+from headworks.config.reading.variables import Reference, VariableError
 from headworks.model.alarms.rules import (
     ALARMS_MAX,
     EVIDENCE_S,
@@ -20,10 +23,12 @@ from headworks.model.stage.specs import TargetState
 from headworks.model.state import State, Status
 from headworks.names import short
 from headworks.system.alarms.labels import LabelSource, alarm_labels, no_labels
+from headworks.system.alarms.rule_relations import successor_id
 from headworks.system.health.sources.stages import StageTargets
 
 __all__ = ["RULE"]
 
+LABELS = "stage-labels"  # the prefix of IDs
 EVIDENCE_S_MAX = 2 * EVIDENCE_S
 
 
@@ -40,7 +45,10 @@ def rule_conditions(state: State, targets: StageTargets, labels_of: LabelSource 
         for alarm in alarms.listed[:ALARMS_MAX]:
             id = alarm_id(name, alarm.key)
             labels = alarm_labels(state, labels_of, id, alarm)
-            yield condition(id, f"rule {name}: {alarm.text}", occurrence=alarm.occurrence, labels=labels)
+            since_at = alert.since_at if (alert := state.alerts.get(id)) else 0.0
+            since_at = since_at or (alarm.occurrence.since_at if alarm.occurrence else 0.0)
+            text = f"rule {name}: {alarm.text}"
+            yield condition(id, text, occurrence=alarm.occurrence, labels=labels, since_at=round(since_at, 3))
         if alarms.more:
             text = f"rule {name}: further keys violate it, currently {alarms.more:,}"
             yield condition(others_id(name), text, recurred_at=alarms.newest_at)
@@ -63,6 +71,29 @@ def _last_known_alarms(state: State, targets: StageTargets) -> Iterator[Conditio
                 f"hw why {short(unit)}", (unit,), final=True, kind=Kind.RULE, since_at=alert.since_at,
                 severity=problem.severity, labels=problem.labels, occurrence=problem.occurrence,
             )  # fmt: skip
+
+
+def label_conditions(home: str, state: State, targets: StageTargets) -> Iterator[Condition]:
+    """The rules that were started before a label in their expressions has changed. Reads files."""
+
+    def lookup(ref: Reference) -> str | None:
+        return node_label(home, ref.name) if ref.kind == "label" else node_name(home)
+
+    for instance in targets:
+        stage = unit.stage if (unit := state.unit(instance)) is not None else None
+        alarms = _alarms(targets, instance)
+        if stage is None or not (stage.rule and stage.rule.has_variables and alarms and alarms.expressions_digest):
+            continue
+        text, fix = f"rule {stage.rule.name} still uses the labels that this node had when it started", "restart it"
+        try:
+            rule = with_rule_values(stage, lookup).rule
+        except VariableError as error:
+            text, fix = f"{text}, and cannot start again: {error.message}", "correct the label, and restart the rule"
+        else:
+            if rule is None or rule.expressions_digest == alarms.expressions_digest:
+                continue
+        command = f"hw restart {short(instance)}"
+        yield Condition(f"{LABELS}:{instance}", text, fix, command, (instance,), kind=Kind.STAGE_WARNING)
 
 
 def is_evaluating(targets: StageTargets, unit: str) -> bool:
@@ -97,12 +128,25 @@ def _is_working(report: TargetState, monotonic: float) -> bool:
 def rule_resolution(state: State, targets: StageTargets, id: str, text: str) -> str:
     """Return why a rule's alert is resolved; empty until a restarted or stopped rule has reported."""
     name = id.split(":")[1]
+    if successor := successor_id(state, id):
+        return _rename_resolution(state, targets, id, successor)
     if (unit := rule_unit(name)) not in state.instances:
         return f"rule {name} no longer runs on this node"
     if (alarms := _alarms(targets, unit)) is None:
         return ""
     is_dropped = len(alarms.dropped) == ALARMS_MAX if id == others_id(name) else split_alarm_id(id)[1] in alarms.dropped
     return f"{'rule changed, state unknown' if is_dropped else 'resolved'}: {text or id}"
+
+
+def _rename_resolution(state: State, targets: StageTargets, id: str, successor: str) -> str:
+    """The alert stays open until the new one has taken its place, or the rule has found that there is none."""
+    rule, key = split_alarm_id(successor)
+    alarms = _alarms(targets, rule_unit(rule))
+    if successor not in state.alerts and (
+        not alarms or alarms.is_starting or key in (item.key for item in alarms.listed)
+    ):
+        return ""
+    return f"rule {split_alarm_id(id)[0]} was renamed to {rule}"
 
 
 def _alarms(targets: StageTargets, instance: str) -> Alarms | None:

@@ -207,6 +207,7 @@ class ConditionSurvey:
             "output-files": lambda: self._deleted_output.examine(state, time.monotonic()),
             "procedures": lambda: procedure_conditions(home),
             "shared-paths": lambda: conflict_conditions(home, state.deployments),
+            "rule-labels": lambda: rule_conditions.label_conditions(context.home, state, self._targets),
             "rollbacks": lambda: rollback_conditions(context.home, state),
         }
         return {name: _polled(name, source) for name, source in sources.items()}

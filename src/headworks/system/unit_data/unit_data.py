@@ -31,7 +31,7 @@ from headworks.model.stage.specs import TargetState
 from headworks.model.state import Run, State
 from headworks.names import app_of, instance_of, unit_of
 from headworks.signals.last_seen import LastSeen
-from headworks.signals.table import SNAPSHOT_INTERVAL_S, DeviceTable
+from headworks.signals.table import DeviceTable
 from headworks.store import Store
 from headworks.system.alarms.rule_progress import SharedProgress
 from headworks.system.boot.messages import is_accepted
@@ -136,7 +136,7 @@ class UnitData:
         self._update(state, state.instances)
         self.controller.on_commit.append(self.on_commit)
         start_task(self._mirror_values(), self._tasks)
-        for work in (self.reporter.run(), self._measure(meter), self._save_devices()):
+        for work in (self.reporter.run(), self._measure(meter), self.devices.keep_saved()):
             start_task(work, self._tasks)
 
     def on_commit(self, state: State, keys: set[str]) -> None:
@@ -148,11 +148,6 @@ class UnitData:
         self.pushes.push_reloads(
             state, [request for request in requests if request is not None and request.status == "open"]
         )
-
-    async def _save_devices(self) -> None:
-        while True:
-            await asyncio.sleep(SNAPSHOT_INTERVAL_S)
-            await self.devices.save()
 
     def _stage_problem(self, stage: str) -> str | None:
         """See `DeviceTable`."""

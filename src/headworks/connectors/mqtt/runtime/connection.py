@@ -24,12 +24,13 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 
 from headworks.connectors.mqtt.declaration import BROKER_QUEUE
 from headworks.connectors.mqtt.runtime.overload import FULL_SHARE_MIN, Bursts, PacketIdGaps, Saturation
-from headworks.connectors.mqtt.runtime.packets import PUBACK, Message, PacketStream, acknowledgements
+from headworks.connectors.mqtt.runtime.packets import DUP, PUBACK, RETAIN, Message, PacketStream, acknowledgements
 from headworks.connectors.mqtt.runtime.window import InflightWindow
 from headworks.errors import Unavailable
 from headworks.model.stage.specs import Address
 from headworks.native import tcp
 from headworks.native.polling import is_readable, ready
+from headworks.records.event_order import RETAINED
 from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, malformed
 from headworks.stage.tls import client_context, unreachable
 from headworks.streams.log.record_batch import Record
@@ -275,8 +276,8 @@ class MqttConnection:
     def _add(self, messages: list[Message]) -> list[int]:
         """Turn messages into records, and return their packet ids."""
         now_ms, packet_ids = time.time_ns() // 1_000_000, []
-        for key, payload, packet_id, is_resent in messages:
-            record = Record(key, payload[:PAYLOAD_BYTES_MAX], (), now_ms)
+        for key, payload, packet_id, flags in messages:
+            record = Record(key, payload[:PAYLOAD_BYTES_MAX], (RETAINED,) if flags & RETAIN else (), now_ms)
             if len(payload) > PAYLOAD_BYTES_MAX:
                 reason = f"the payload of {len(payload):,} bytes was truncated to {PAYLOAD_BYTES_MAX:,}"
                 record = malformed(record, reason)
@@ -284,7 +285,7 @@ class MqttConnection:
             self._size_bytes += len(key) + len(payload)
             if packet_id:
                 packet_ids.append(packet_id)
-                self._fingerprints.append((hash((packet_id, key, payload)), is_resent))
+                self._fingerprints.append((hash((packet_id, key, payload)), flags >= DUP))
         self.has_received_qos_0 |= len(packet_ids) < len(messages)
         if packet_ids:
             self.gaps.observe(packet_ids)
@@ -329,4 +330,5 @@ class MqttConnection:
             key = message.topic.encode()
         except UnicodeDecodeError as error:
             key = bytes(error.object)
-        self._uncompleted += self._add([(key, bytes(message.payload), message.mid, bool(message.dup))])
+        flags = DUP * bool(message.dup) | RETAIN * bool(message.retain)
+        self._uncompleted += self._add([(key, bytes(message.payload), message.mid, flags)])

@@ -6,7 +6,8 @@ paho needs three reads and several objects for each message, which costs four ti
 from __future__ import annotations
 
 PUBLISH, PUBACK = 0x30, 0x40
-Message = tuple[bytes, bytes, int, bool]  # topic, payload, packet id (0 for QoS 0), and the DUP flag
+DUP, RETAIN = 8, 1
+Message = tuple[bytes, bytes, int, int]  # topic, payload, packet id (0 for QoS 0), and the flags DUP and RETAIN
 
 
 class PacketStream:
@@ -51,7 +52,7 @@ class PacketStream:
             payload_start += properties_bytes
         if payload_start > end or (flags & 2 and not packet_id):
             raise ValueError("the broker sent a malformed message")
-        return data[start + 2 : topic_end], data[payload_start:end], packet_id, bool(flags & 8)
+        return data[start + 2 : topic_end], data[payload_start:end], packet_id, flags & (DUP | RETAIN)
 
 
 def _variable_integer(data: bytes, at: int) -> tuple[int, int]:

@@ -8,9 +8,9 @@ import { loadTrend, pathOf } from "../trends.js";
  * @typedef {import("./panel.js").View} View
  * @typedef {import("./panel.js").Source} Source
  * @typedef {number | boolean | string | null} Scalar
- * @typedef {{ key: string, value: Scalar, at: number, state: string, reason?: string, unit?: string, quality?: string }} Reading
  * @typedef {{ name: string, field: string, buckets: number[][], last: [number, number | null] } & Validity} Series
  * @typedef {{ steps?: [number, number | null][] | null, is_valid?: boolean | null }} Validity
+ * @typedef {{ key: string, value: Scalar, at: number, state: string, reason?: string, doubt?: string, unit?: string, quality?: string }} Reading
  * @typedef {{ series: Series[], interval_s?: number, has_more_series?: boolean, warning?: string }} History
  */
 
@@ -30,9 +30,9 @@ export async function loadReadings(view, source, limit) {
   const { devices, total } = await view.get(`v1/devices?${query}&order=natural&limit=${limit}`);
   /** @type {Reading[]} */
   const readings = [];
-  for (const { key, reason, readings: fields } of devices) {
+  for (const { key, reason, doubt, readings: fields } of devices) {
     const reading = fields.find((/** @type {{ field: string }} */ { field }) => field === source.field);
-    if (reading) readings.push({ ...reading, key, reason });
+    if (reading) readings.push({ ...reading, key, reason, doubt });
   }
   return { readings, hasMore: total > limit };
 }

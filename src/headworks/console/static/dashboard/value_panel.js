@@ -142,10 +142,11 @@ export class ValuePanel extends Panel {
   }
 
   /** @param {Tile} tile */
-  status({ state, reason, quality, alarms }) {
+  status({ state, reason, doubt, quality, alarms }) {
     if (this.isOverdue) return badge("warning", "not updating");
     if (state !== "good") return stateBadge(state, reason);
     if (quality === "uncertain") return qualityBadge(quality);
+    if (doubt) return badge("warning", "unconfirmed");
     return alarms.length ? null : stateBadge(state);
   }
 }

@@ -20,7 +20,8 @@ function readingOf(device, { field, value, unit, at, state }, alarms) {
     state !== "good" && (state === "bad" || state !== device.state) && stateBadge(state), device.at - at > LAGGING_S && h("small", {}, age(at))));
 }
 
-function failureOf({ reason }, alert) {
+function failureOf({ reason, doubt }, alert) {
+  if (doubt) return h("p", { class: "soft small" }, `Unconfirmed: ${doubt}.`);
   const handling = alert?.silence ? "silenced" : alert?.taken_by ? `acknowledged by ${alert.taken_by}` : "unacknowledged";
   return reason && h("p", { class: "reason" }, reason, alert && [" · ", h("a", { href: alertLink(alert.about) }, handling)]);
 }

@@ -132,7 +132,7 @@ export async function page(view) {
   const inactive = inactiveRules(view);
   const slow = (report.unreachable ?? []).map((node) => node.node).filter((name) => !known.nodes.some((node) => node.lost && node.name === name));
   return [
-    head(title(listing, counts, inactive), !listing.counts.all ? listing.ended_total > 0 && `${many(listing.ended_total, "alarm has", "alarms have")} ended without an acknowledgement.` : [`${count(listing.counts.unacknowledged)} unacknowledged. `,
+    head(title(listing, counts, inactive), !listing.counts.all ? listing.ended_total > 0 && `${many(listing.ended_total, "alarm has", "alarms have")} ended without an acknowledgement.` : [`${count(listing.counts.unacknowledged + (listing.ended_total ?? 0))} unacknowledged${listing.ended_total > 0 ? `, including ${count(listing.ended_total)} ended` : ""}. `,
       report.waiting > 0 && [h("a", { href: "#/units?show=waiting" }, many(report.waiting, "dependent unit is waiting", "dependent units are waiting")), ". "], `${many(counts.ok, "unit is", "units are")} healthy.`], alertTabs("overview")),
     inactive.length > 0 && h("p", { class: "warn", "data-key": "inactive rules" }, h("a", { href: linkTo(inactive[0].unit) }, inactiveText(inactive[0])),
       inactive.length > 1 && ` The same applies to ${many(inactive.length - 1, "other rule")}.`),

@@ -216,6 +216,6 @@ async def report_devices(context: ApiContext, http: Http) -> DeviceReceipt:
         update = msgspec.msgpack.decode(await content(http, 2 * BYTES_MAX), type=DeviceUpdate)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused(f"cannot read the request body: {error}", code="bad_body") from None
-    receipt = DeviceReceipt(context.unit_data.devices.update(stage, update))
+    receipt = context.unit_data.devices.receipt(stage, update)
     context.spans.observe(stage)
     return receipt

@@ -1,0 +1,123 @@
+"""Finds the current value of each key for a rule that is new or has changed.
+
+The device table has the values of live sources, even if retention has deleted their records. It trails the topic by a
+second, so the newest records are read too. Those of a derived topic are only there.
+
+Read next: `AlertRule.judge_current`, and `signals/current_values.py` for the other side.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Hashable
+from math import inf
+from typing import NamedTuple
+from weakref import WeakValueDictionary
+
+import msgspec
+
+from headworks.errors import NotFound
+from headworks.model.signals.current_values import PATH, KnownDevice, RuleStart
+from headworks.records.truncation import marker_indexes
+from headworks.stage.signals.device_time import arrival_ms_of
+from headworks.stage.signals.topic_tail import NewestRecords, batches_between, edge_offsets
+from headworks.streams.client.interface import END, START, KafkaClient
+from headworks.streams.log.record_batch import Record
+from headworks.unit.calls import Endpoint, call_once
+
+HISTORY_S = 300.0  # the age of the oldest record that counts as recent
+RECENT_OFFSETS_MAX, OFFSETS_MAX = 20_000, 2_000_000  # that are read, over all partitions
+TIMEOUT_S = 20.0
+
+
+class CurrentValue(NamedTuple):
+    """The newest record of a key and shape. See `KnownRecord` for `is_ordered`."""
+
+    record: Record
+    device: KnownDevice
+    is_ordered: bool = False
+
+
+class CurrentValues(NamedTuple):
+    """`values` are oldest first. `unread` has the devices whose last record may be beyond `OFFSETS_MAX`."""
+
+    values: list[CurrentValue]
+    inherited: frozenset[str] = frozenset()
+    unread: tuple[str, ...] = ()
+
+
+class TopicTail:
+    """The rules of a topic often start together, and then read its end only once."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._newest = NewestRecords()
+        self._offsets: dict[int, int] = {}
+        self.is_truncated = False
+
+    def read(self, client: KafkaClient, topic: str, *, is_recent: bool) -> dict[tuple[bytes, int], Record]:
+        """The newest records by key and shape, as of now."""
+        with self._lock:
+            ends = edge_offsets(client, topic, END)
+            if self._offsets.keys() != ends.keys():
+                starts = edge_offsets(client, topic, int((time.time() - HISTORY_S) * 1000) if is_recent else START)
+                count = (RECENT_OFFSETS_MAX if is_recent else OFFSETS_MAX) // len(ends)
+                self._offsets = {number: max(start, ends[number] - count) for number, start in starts.items()}
+                self.is_truncated = self._offsets != starts
+            for batch in batches_between(client, topic, dict(self._offsets), ends):
+                records = [record for record in batch.records if record.offset >= self._offsets[batch.partition]]
+                if markers := marker_indexes(records):
+                    self._newest.records.clear()
+                    records = records[max(markers) + 1 :]
+                self._newest.add(records)
+                self._offsets[batch.partition] = batch.following
+            return dict(self._newest.records)
+
+
+_tails = WeakValueDictionary[Hashable, TopicTail]()
+_tails_lock = threading.Lock()
+
+
+def tail_of(identity: Hashable) -> TopicTail:
+    """The tail of a topic, which lasts as long as a rule refers to it."""
+    with _tails_lock:
+        return _tails.setdefault(identity, TopicTail())
+
+
+def fetch_rule_start() -> RuleStart:
+    """Ask the system process. Raises Error or OSError if it is unavailable."""
+    endpoint = Endpoint()
+    if not endpoint.path:
+        return RuleStart()
+    try:
+        return msgspec.msgpack.decode(call_once(endpoint, "GET", PATH, b"", TIMEOUT_S), type=RuleStart)
+    except NotFound:  # an older version
+        return RuleStart()
+
+
+def current_values(start: RuleStart, tail: TopicTail, client: KafkaClient, topic: str) -> CurrentValues:
+    """Combine the device table with the end of the topic."""
+    known = {(item.key.encode(), item.shape): item for item in start.records}
+    newest = tail.read(client, topic, is_recent=start.origin != "topic")
+    older = [
+        Record(key or None, item.value, (), item.time_ms)
+        for (key, shape), item in known.items()
+        if (key, shape) not in newest
+    ]
+    ordered = {key for (key, _), item in known.items() if item.is_ordered}
+    records, now = [*older, *newest.values()], time.time()
+    deleted = {record.key: number for number, record in enumerate(records) if record.value is None}
+    values, keys = [], set[str]()
+    for number, record in enumerate(records):
+        key = (record.key or b"").decode(errors="replace")
+        keys.add(key)
+        if (device := start.devices.get(key)) is None:
+            arrived_at = min(now, (arrival_ms_of(record) or record.timestamp_ms) / 1000)
+            if arrived_at <= start.retired_at.get(key, -inf):
+                continue
+            device = KnownDevice(now - arrived_at, now - arrived_at)
+        if number > deleted.get(record.key, -1):
+            values.append(CurrentValue(record, device, record.key in ordered))
+    is_partial = start.origin == "topic" and tail.is_truncated
+    return CurrentValues(values, start.inherited, tuple(sorted(start.devices.keys() - keys)) if is_partial else ())

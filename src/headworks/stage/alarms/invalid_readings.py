@@ -1,0 +1,68 @@
+"""Finds the readings that must not end an alarm, and gives a rule on `quality` the platform's own rating. Pure.
+
+Only the records of keys in alarm are searched. Read next: `measurements.py`, `signals/readings.py`.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.alarms.thresholds import fields_in
+from headworks.model.signals.device_values import NUMERIC
+from headworks.model.signals.validity import QUALITY, is_outage_marker
+from headworks.records.sql.predicates import Comparison, bare_field
+from headworks.records.sql.rows import plain_value
+from headworks.records.sql.statements import ALONE
+from headworks.records.typed_records import decode_fields, encode_exact
+from headworks.signals.readings import is_word, quality_of, quality_of_values
+from headworks.stage.alarms.alarm_text import field_of, number_of
+from headworks.streams.log.record_batch import Record
+
+
+class InvalidReadings:
+    """A rule that tests `quality`, or compares a field with an outage marker, decides about these itself."""
+
+    def __init__(self, spec: RuleSpec) -> None:
+        text = f"{spec.when}\n{spec.until}"
+        self._literals = set(re.findall(r"'([^']*)'", text))
+        self._tests_quality = QUALITY in map(str.casefold, fields_in(text))
+        self.needs_rating = self._tests_quality and not self._literals.isdisjoint({"bad", "uncertain"})
+
+    def rated(self, record: Record) -> Record:
+        """A record with `quality` as the device list shows it, unless the rule names the record's own spelling."""
+        if record.value is None:
+            return record
+        quality, fields = quality_of(record.value), decode_fields(record.value, decimals=True)
+        if fields is None:
+            value = plain_value(record)
+            if isinstance(value, bytes) or str(value).lstrip().startswith("{"):
+                return record
+            fields = {ALONE: value}
+        own = field_of(record, QUALITY)
+        if own is not None and (
+            quality in (own, "good") or not isinstance(own, str) or own in self._literals - {"good"}
+        ):
+            return record
+        others = {name: value for name, value in fields.items() if name.casefold() != QUALITY}
+        return record._replace(value=encode_exact(others | {QUALITY: quality}))
+
+    def is_doubtful(self, record: Record) -> bool:
+        """Whether the whole record has bad or uncertain quality."""
+        if self._tests_quality or QUALITY.encode() not in (record.value or b""):
+            return False
+        return quality_of_values(decode_fields(record.value) or {}) != "good"
+
+    def lacks_input(self, comparison: Comparison, record: Record) -> bool:
+        """Whether a comparison reads an outage marker, or compares text with a number, as in `'E-17' < 3`."""
+        values = [field_of(record, name) for name in comparison.fields if name.casefold() != QUALITY]
+        if not any(isinstance(value, str) for value in values):
+            return False
+        if any(map(self._is_marker, values)):
+            return True
+        has_number = bool(NUMERIC.fullmatch(comparison.limit)) or any(number_of(value) is not None for value in values)
+        return has_number and bool(bare_field(comparison.reading)) and is_word(values[0])
+
+    def _is_marker(self, value: Any) -> bool:
+        return is_outage_marker(value) and value not in self._literals

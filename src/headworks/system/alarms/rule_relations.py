@@ -1,0 +1,92 @@
+"""Relates problems to rules: the alarms that a renamed rule continues, and the outages that blind a rule. Pure.
+
+Read next: `core/alarms/alerts.py` for the first, and `core/alarms/notification_routes.py` for the second.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from headworks.model.alarms.alerts import Alert, Problem
+from headworks.model.alarms.rules import RULE, RuleSpec, rule_unit, split_alarm_id
+from headworks.model.signals.devices import GATEWAY, split_device_id
+from headworks.model.specs import PlatformSpec
+from headworks.model.state import State
+from headworks.names import split_node, unit_of
+from headworks.signals.current_values import upstream_stages
+
+_COMMON_OUTAGES = ("topics:broker", "topics:cluster", "hung:worker", "hung:broker", "crashes:worker", "crashes:broker")
+_UNIT_OUTAGES = ("", "hung", "crashes", "stage", "stage-delay")  # the prefixes of IDs
+
+
+def with_rule_relations(problems: Mapping[str, Problem], state: State) -> dict[str, Problem]:
+    """Set `basis` and `blinds`."""
+    related, blinded = dict(problems), None
+    for id, problem in problems.items() if state.spec is not None else ():
+        if (unit := state.unit(rule_unit(split_alarm_id(id)[0]))) and not split_node(id)[1]:
+            if unit.stage is not None and unit.stage.rule is not None:
+                related[id] = replace(problem, basis=unit.stage.rule.basis(unit.stage.source))
+        elif (failed := _failed_stage(problem, state)) is not None:
+            assert state.spec is not None
+            blinded = _rules_by_stage(state.spec) if blinded is None else blinded
+            related[id] = replace(problem, blinds=tuple(blinded.get(failed, ())))
+    return related
+
+
+def _failed_stage(problem: Problem, state: State) -> str | None:
+    """The stage that a problem keeps from delivering; empty for all stages. One failed device is no outage."""
+    id = split_node(problem.about)[0]
+    if id in _COMMON_OUTAGES:
+        return ""
+    if id.startswith(f"{GATEWAY}:"):
+        return split_device_id(id)[0]
+    prefix, _, subject = id.rpartition(":")
+    if prefix not in _UNIT_OUTAGES and not (prefix == "stage-warning" and problem.devices):
+        return None
+    unit = state.unit(unit_of(subject))
+    return unit.full_name if unit is not None and unit.stage is not None else None
+
+
+def _rules_by_stage(spec: PlatformSpec) -> dict[str, list[tuple[str, str]]]:
+    """The names and severities of the rules that depend on each stage, and of all rules under the empty name."""
+    rules, upstream = dict[str, list[tuple[str, str]]](), dict[str, list[str]]()
+    for name, topic, rule in _rules(spec):
+        if topic not in upstream:
+            upstream[topic] = list(upstream_stages(spec, topic))
+        for stage in ("", name, *upstream[topic]):
+            rules.setdefault(stage, []).append((rule.name, rule.severity))
+    return rules
+
+
+def _rules(spec: PlatformSpec | None) -> Iterator[tuple[str, str, RuleSpec]]:
+    for name, unit in spec.units.items() if spec is not None else ():
+        if unit.stage is not None and unit.stage.rule is not None and unit.stage.rule.notifies:
+            yield name, unit.stage.source, unit.stage.rule
+
+
+def former_alerts(state: State, basis: str = "") -> dict[str, Alert]:
+    """The open alerts of rules that are no longer in the configuration, optionally those with one basis."""
+    return {
+        id: alert
+        for id, alert in state.alerts.items()
+        if alert.problem.basis and basis in ("", alert.problem.basis)
+        if state.unit(rule_unit(split_alarm_id(id)[0])) is None
+    }
+
+
+def successor_id(state: State, id: str) -> str:
+    """The ID that the alarm of a removed rule has under the rule's new name; empty if it has none."""
+    name = split_alarm_id(id)[0]
+    if (alert := state.alerts.get(id)) is None or state.unit(rule_unit(name)) is not None:
+        return ""
+    for unit, topic, rule in _rules(state.spec):
+        if unit in state.instances and rule.basis(topic) == alert.problem.basis:
+            return f"{RULE}:{rule.name}{id.removeprefix(f'{RULE}:{name}')}"
+    return ""
+
+
+def predecessors(state: State) -> dict[str, Alert]:
+    """The acknowledged alerts of renamed rules, by their new IDs."""
+    return {successor_id(state, id): alert for id, alert in former_alerts(state).items() if alert.taken_by}

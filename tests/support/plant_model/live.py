@@ -1,0 +1,281 @@
+"""The live outlets of a plant: device states, alarms and alerts, in process and in simulated time.
+
+The feed, the device table, the rules, the conditions and the decisions on alerts are real. This module replaces the
+connector, the topic, and the processes and sockets between them.
+"""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks.core.alarms.alerts import Findings, Memory, judge
+from headworks.core.turn import step
+from headworks.model.alarms.alerts import AlertAcknowledged
+from headworks.model.alarms.rules import split_alarm_id
+from headworks.model.signals.device_readings import DeviceFault, SourceStatus, TopicMark
+from headworks.model.specs import PlatformSpec
+from headworks.model.stage.specs import TargetState
+from headworks.model.state import Now, State
+from headworks.records.event_order import QUEUED_HEADER, RETAINED
+from headworks.signals.conditions import device_conditions, device_resolution
+from headworks.signals.current_values import rule_start
+from headworks.signals.search import Device, DeviceFilter, select
+from headworks.signals.table import DeviceTable
+from headworks.stage.alarms.alert_rule import AlertRule
+from headworks.stage.alarms.current_values import TopicTail, current_values
+from headworks.stage.signals.feed import DeviceFeed
+from headworks.stage.transforms.state_store import StateStore
+from headworks.streams.client.interface import END, START
+from headworks.streams.log.record_batch import Record
+from headworks.system.alarms.alerts import _problem as problem_of
+from headworks.system.alarms.rule_conditions import rule_conditions, rule_resolution
+from headworks.system.alarms.rule_relations import former_alerts, predecessors, with_rule_relations
+from support.config import loaded_from
+from support.plant_model.plant import Plant, RuleEdit, Stored, epoch_ms
+
+TOPIC, SOURCE = "readings", "main/in"
+SILENT_S, RETENTION_S = 40, 400
+ORIGIN_S = 1000  # of the monotonic clock
+RUNNING: Any = SimpleNamespace(up=True, held=False)
+
+
+@cache
+def configuration(edit: RuleEdit | None, silent_keys: str, declared_interval: str) -> PlatformSpec:
+    rules: dict[str, Any] = {}
+    if edit is not None:
+        rules[edit.name] = {"topic": TOPIC, "when": f"value > {edit.limit}", "for": f"{edit.for_s}s"}
+    if silent_keys:
+        rules["silent"] = {"topic": TOPIC, "key": silent_keys, "silent_for": f"{SILENT_S}s"}
+    stage = {"from": "mqtt://127.0.0.1/#", "to": TOPIC}
+    if declared_interval:
+        stage["device_interval"] = declared_interval
+    settings = {"version": 2, "platform": "plant", "topics": {TOPIC: {}}, "stages": {"in": stage}}
+    settings["alerts"] = {"after": "10s", "to": "http://127.0.0.1/chat", "rules": rules}
+    with tempfile.TemporaryDirectory() as directory:
+        return loaded_from(Path(directory), json.dumps(settings)).spec
+
+
+class Topic:
+    """The part of a Kafka client that reads one partition. Retention deletes the records before `start`."""
+
+    def __init__(self) -> None:
+        self.records = list[Record]()
+        self.start = 0
+
+    def topics(self, _names: object) -> Any:
+        return {TOPIC: SimpleNamespace(partitions=[SimpleNamespace(number=0)])}
+
+    def offsets(self, _partitions: object, time_ms: int) -> dict[tuple[str, int], int]:
+        later = (record.offset for record in self.records[self.start :] if record.timestamp_ms >= time_ms)
+        edges = {START: self.start, END: len(self.records)}
+        return {(TOPIC, 0): edges[time_ms] if time_ms in edges else next(later, len(self.records))}
+
+    def fetch(self, offsets: Mapping[tuple[str, int], int], _wait_ms: int) -> Iterator[Any]:
+        yield SimpleNamespace(partition=0, records=self.records[offsets[TOPIC, 0] :], following=len(self.records))
+
+    def close(self) -> None:
+        pass
+
+
+class Rule:
+    """The stage of a rule. Its state and position outlast its runs."""
+
+    def __init__(self, platform: Platform) -> None:
+        self._platform = platform
+        self._store: StateStore | None = None
+        self._position = platform.topic.offsets((), epoch_ms(platform.now_s - 300))[TOPIC, 0]
+
+    def start(self, stage: Any) -> None:
+        self.stage = stage
+        self.rule = rule = AlertRule(stage.rule, TOPIC, edition=stage.edition)
+        if self._store is not None:
+            kind, self._store.kind = self._store.kind, rule.store.kind
+            rule.store = self._store
+            if kind != rule.store.kind:
+                rule.reset(is_rewound=False)
+        self._store = rule.store
+        rule.restore()
+
+    def run(self, elapsed_s: float) -> list[Record]:
+        rule, topic = self.rule, self._platform.topic.records
+        rule.timers.now += elapsed_s
+        result = rule.apply(TOPIC, 0, topic[self._position :])
+        assert not result.failed
+        self._position = len(topic)
+        rule.is_current = True
+        transitions = list(result.records)
+        if rule.is_starting:
+            transitions += rule.judge_current(self._platform.current_values(self.stage.rule))
+        transitions += rule.check_timers(rule.timers.now, rule.timers.heard_s)
+        rule.unreported.remove(rule.unreported.oldest())
+        rule.store.commit()
+        return transitions
+
+
+class Platform:
+    """Collects the readings of a plant. `transitions` has the state and the key of those of the latest step."""
+
+    def __init__(self, plant: Plant) -> None:
+        self.plant, self.now_s = plant, 0
+        self.topic: Any = Topic()
+        self.edit: RuleEdit | None = None
+        self.transitions = list[tuple[str, str]]()
+        self.is_running = False
+        self._edit_count = 0
+        self._spec = self._configuration()
+        self._rules = dict[str, Rule]()
+        self._state = State()
+        self._snapshot = b""
+
+    def monotonic(self) -> float:
+        return ORIGIN_S + self.now_s
+
+    def time(self) -> float:
+        return epoch_ms(self.now_s) / 1000
+
+    @property
+    def alerts(self) -> Mapping[str, Any]:
+        return self._state.alerts
+
+    def devices(self) -> list[Device]:
+        return select(self._table, DeviceFilter(), slice(None)).devices
+
+    def current_values(self, rule: Any) -> Any:
+        start = rule_start(self._table, self._spec, TOPIC, rule.key)
+        inherited = frozenset(split_alarm_id(id)[1] for id in former_alerts(self._known_state(), rule.basis(TOPIC)))
+        return current_values(replace(start, inherited=inherited), TopicTail(), self.topic, TOPIC)
+
+    def acknowledge(self, id: str) -> None:
+        self._commit(AlertAcknowledged(id, "ada"))
+
+    def advance(self, now_s: int, stored: Sequence[Stored]) -> None:
+        """Let each running process take one turn, in which the source stores these records."""
+        elapsed_s, self.now_s = now_s - self.now_s, now_s
+        downtime = self.plant.downtime_at(now_s)
+        if downtime is not None and downtime.kind != "outage":
+            if self.is_running and downtime.kind == "stop":
+                self._feed.stop()
+                self._report()
+                self._snapshot = self._table.snapshot()
+            self.is_running = False
+            return
+        if not self.is_running:
+            self._start()
+            elapsed_s = 0
+        for edit in self.plant.rule_edits:
+            if edit.at_s == now_s:
+                self._apply(edit)
+        self._collect(stored, is_connected=downtime is None)
+        self.transitions = []
+        for name, rule in self._rules.items():
+            values = [json.loads(record.value or b"") for record in rule.run(elapsed_s)]
+            self.transitions += [(value["state"], value["subject"]) for value in values if "silent" not in name]
+        self._check_alerts()
+
+    def _configuration(self) -> PlatformSpec:
+        """Half of the MQTT plants declare their interval. Half of the periodic ones get a rule on silence."""
+        source, variant = self.plant.source, self.plant.seed // 14
+        declared = ""
+        if source.protocol == "mqtt" and variant % 2:
+            declared = f"{source.interval_s}s" if source.interval_s else "changes"
+        has_silence_rule = source.protocol == "mqtt" and source.interval_s and variant % 4 > 1 and self._edit_count
+        keys = ("tank*", "tank-*")[self._edit_count % 2] if has_silence_rule else ""
+        return configuration(self.edit and self.edit._replace(at_s=0), keys, declared)
+
+    def _start(self) -> None:
+        self.is_running, self._memory = True, Memory()
+        self._table = DeviceTable(Path("unused"), lambda _: "", self.monotonic)
+        self._table.restore(self._snapshot)
+        self._table.configure(self._spec)
+        self._saved_s = self.now_s
+        self._feed, self._confirmed = DeviceFeed(TOPIC, "mqtt", {}, self.monotonic, connect=lambda: self.topic), 0
+        self._feed.mark = TopicMark({0: len(self.topic.records)}, producer_id=1)
+        self._connected_s = 0.0
+        for rule in self._rules.values():
+            rule.start(rule.stage)
+
+    def _apply(self, edit: RuleEdit) -> None:
+        self.edit = edit
+        self._edit_count += 1
+        self._spec = self._configuration()
+        self._table.configure(self._spec)
+        stages = {name: unit.stage for name, unit in self._spec.units.items() if name != SOURCE}
+        self._rules = {name: self._rules.get(name) or Rule(self) for name in stages}
+        for name, rule in self._rules.items():
+            rule.start(stages[name])
+
+    def _collect(self, stored: Sequence[Stored], *, is_connected: bool) -> None:
+        self._connected_s = (self._connected_s or self.monotonic()) if is_connected else 0.0
+        records = list(self._records(stored))
+        self.topic.records += records
+        self._feed.observe(self._status())
+        if records:
+            self._feed.add(records)
+            self._feed.mark = TopicMark({0: len(self.topic.records)}, producer_id=1)
+        self._report()
+        if self._table.needs_snapshot.is_set() or self.now_s - self._saved_s >= self._table.snapshot_interval_s:
+            self._table.needs_snapshot.clear()
+            self._snapshot, self._saved_s = self._table.snapshot(), self.now_s
+            self.topic.start = self.topic.offsets((), epoch_ms(self.now_s - RETENTION_S))[TOPIC, 0]
+
+    def _records(self, stored: Sequence[Stored]) -> Iterator[Record]:
+        """With the headers that the MQTT source adds."""
+        for offset, item in enumerate(stored, len(self.topic.records)):
+            headers = (RETAINED,) if item.is_retained else ()
+            if item.time_s > item.measured_s and (downtime := self.plant.downtime_at(item.time_s - 1)):
+                headers += ((QUEUED_HEADER, b"%d000" % (item.time_s - downtime.period.start_s)),)
+            yield Record(item.key.encode(), msgspec.json.encode(item.fields), headers, epoch_ms(item.time_s), offset)
+
+    def _status(self) -> SourceStatus:
+        source = self.plant.source
+        status = SourceStatus(outage="" if self._connected_s else "no connection", connected_s=self._connected_s)
+        if source.protocol == "mqtt":
+            recovery: Any = "history" if source.has_device_time else "values"
+            return replace(status, recovery=recovery if source.is_persistent and self.now_s else "none")
+        newest = {record.key: record for record in self.topic.records[-3 * len(self.plant.devices) :]}
+        failed = [device.key for device in self.plant.devices if device.reading_at(self.now_s) is None]
+        if source.protocol == "polled":
+            failed = [(key or b"").decode() for key, record in newest.items() if b"null" in (record.value or b"")]
+        status = replace(status, faults=dict.fromkeys(failed, DeviceFault("no value")), is_list=True)
+        return replace(status, is_exhaustive=True, every_s=source.interval_s, reports_changes=not source.interval_s)
+
+    def _report(self) -> None:
+        receipt = self._table.receipt(SOURCE, self._feed.update_after(self._confirmed))
+        self._confirmed = receipt.number
+        if receipt.missing_since is not None:
+            self._feed.restore(receipt.missing_since)
+            self._report()
+
+    def _known_state(self) -> State:
+        return replace(self._state, spec=self._spec, instances=dict.fromkeys(self._spec.units, RUNNING))
+
+    def _check_alerts(self) -> None:
+        state = self._known_state()
+        targets: Any = {name: [TargetState("alerts", alarms=rule.rule.alarms)] for name, rule in self._rules.items()}
+        conditions = (*rule_conditions(state, targets), *device_conditions(self._table, state.alerts))
+        problems = with_rule_relations({condition.id: problem_of(condition) for condition in conditions}, state)
+        well = {}
+        for id in {**self._memory.wrong, **state.alerts}.keys() - problems.keys():
+            if id.startswith("rule:"):
+                well[id] = rule_resolution(state, targets, id, "")
+            else:
+                well[id] = device_resolution(self._table, state, id, "")
+        well = {id: reason for id, reason in well.items() if reason}
+        findings = Findings(problems.values(), well, predecessors=predecessors(state))
+        if seen := judge(state.alerts, findings, self._memory, self._spec.alerts, self._now()):
+            self._commit(seen)
+
+    def _commit(self, event: Any) -> None:
+        self._state = step(self._state, [event], self._now()).state
+
+    def _now(self) -> Now:
+        return Now(wall=self.time(), steady=self.monotonic())

@@ -1,0 +1,155 @@
+"""Invalid readings, and the current values from which a rule starts."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from headworks.model.alarms.rules import RuleSpec
+from headworks.model.signals.current_values import KnownDevice, KnownRecord, RuleStart
+from headworks.records.event_order import QUEUED_HEADER, RETAINED
+from headworks.stage.alarms import current_values as module
+from headworks.stage.alarms.alert_rule import AlertRule
+from headworks.stage.alarms.current_values import CurrentValue, CurrentValues, TopicTail, current_values
+from headworks.stage.signals.topic_tail import shape_of
+from headworks.streams.log.record_batch import Record
+from support.plant_model.live import TOPIC, Topic
+
+START_MS = 1_700_000_000_000
+
+
+def record(key: str, fields: Any, at_s: float = 0, headers: Any = ()) -> Record:
+    payload = fields if isinstance(fields, str) else json.dumps(fields)
+    return Record(key.encode(), payload.encode(), headers, START_MS + int(at_s * 1000))
+
+
+def states(transitions: list[Record]) -> list[str]:
+    return [f"{value['subject']} {value['state']}" for value in (json.loads(item.value) for item in transitions)]
+
+
+def send(rule: AlertRule, *records: Record) -> list[str]:
+    result = rule.apply(TOPIC, 0, records)
+    assert not result.failed
+    return states(result.records)
+
+
+def judge(rule: AlertRule, *records: Record, silent_s: Any = None, inherited: str = "") -> list[str]:
+    """Each key is one letter."""
+    ages_s = [(silent_s or {}).get(item.key.decode(), 0.0) for item in records]
+    values = [CurrentValue(item, KnownDevice(age_s, age_s)) for item, age_s in zip(records, ages_s, strict=True)]
+    transitions = rule.judge_current(CurrentValues(values, frozenset(inherited)))
+    return states(transitions + rule.check_timers(rule.timers.now, rule.timers.heard_s))
+
+
+def rule_of(**settings: Any) -> AlertRule:
+    return AlertRule(RuleSpec("rule", **settings), TOPIC)
+
+
+@pytest.mark.parametrize("in_one_batch", [False, True])
+@pytest.mark.parametrize(
+    ("when", "violating", "then", "ends"),
+    [
+        ("level > 3", {"level": 4}, {"level": 0, "quality": "bad"}, False),
+        ("level > 3", {"level": 4}, {"level": 0, "quality": "Bad_Stale", "error": None}, False),
+        ("level > 3", {"level": 4}, {"level": 0, "quality": "Uncertain"}, False),
+        ("level > 3", {"level": 4}, {"level": 0, "other": None, "quality": "bad"}, True),  # another register failed
+        ("level > 3", {"level": 4}, {"level": 0, "quality": 192}, True),
+        ("level > 3", {"level": 4}, {"level": "1.5"}, True),
+        ("level < 3", {"level": 2}, {"level": "E-17"}, False),
+        ("level < low", {"level": 2, "low": 3}, {"level": "E-17", "low": 3}, False),
+        ("fault = 1", {"fault": 1}, {"fault": "Comm Fail"}, False),
+        ("fault", {"fault": True}, {"fault": "unavailable"}, False),
+        ("value = 'OPEN'", "OPEN", "unavailable", False),
+        ("value = 'OPEN'", "OPEN", "CLOSED", True),
+        ("length(error) > 3", {"error": "jammed"}, {"error": "ok"}, True),
+        ("a > 1 or b > 1", {"a": 2, "b": "n/a"}, {"a": 0, "b": "n/a"}, True),
+        ("a > 1 and b = 'on'", {"a": 2, "b": "on"}, {"a": 0, "b": "unknown"}, True),
+        ("a > 1 and b = 'on'", {"a": 2, "b": "on"}, {"a": 2, "b": "unknown"}, False),
+        ("level > 3 and quality = 'good'", {"level": 4, "quality": "good"}, {"level": 4, "quality": "bad"}, True),
+        ("quality = 'bad'", {"level": None, "rssi": -65}, {"level": 1, "rssi": -65}, True),
+        ("quality = 'bad'", {"level": 0, "quality": "BadSensor"}, {"level": 1, "quality": "Good"}, True),
+        ("quality = 'bad'", "unavailable", {"level": None}, False),
+        ("quality = 'Bad'", {"quality": "Bad"}, {"quality": "Good"}, True),
+    ],
+)
+def test_only_a_valid_reading_ends_an_alarm(
+    when: str, violating: Any, then: Any, ends: bool, in_one_batch: bool
+) -> None:
+    rule, records = rule_of(when=when), [record("a", fields, at) for at, fields in enumerate([violating, *[then] * 4])]
+    seen = send(rule, *records) if in_one_batch else [state for item in records for state in send(rule, item)]
+    assert seen == ["a firing", "a resolved"][: 1 + ends]
+
+
+def test_an_invalid_reading_does_not_change_which_alarms_begin() -> None:
+    rule, zero = rule_of(when="level > 3", for_s=10), {"level": 0, "quality": "bad"}
+    assert send(rule, record("a", {"level": 4}), record("a", zero, 5), record("a", {"level": 4}, 12)) == []
+    assert send(rule, record("a", zero, 30)) == ["a firing"]
+
+
+@pytest.mark.parametrize(("outage_ms", "expected"), [(b"60000", ["a firing", "a resolved"]), (b"6000", [])])
+def test_a_queued_violation_counts_if_it_may_have_lasted(outage_ms: bytes, expected: list[str]) -> None:
+    rule, queued = rule_of(when="level > 3", for_s=10), ((QUEUED_HEADER, outage_ms),)
+    assert send(rule, record("a", {"level": 4}, 0, queued), record("a", {"level": 1}, 0.001, queued)) == expected
+
+
+def test_a_rule_judges_the_newest_record_that_has_its_reading() -> None:
+    rule = rule_of(when="level > 3", key="[a-e]")
+    assert send(rule, record("d", {"level": 1}, 9)) == []
+    high = [record(key, {"level": 4}) for key in "abcdz"]
+    newer = [record("a", {"rssi": -60}, 1), record("b", {"level": 1, "x": 1}, 1), record("c", "unavailable", 1)]
+    assert rule.is_starting and judge(rule, *high, *newer) == ["a firing"]
+    assert rule.open_violations()[0].since_at > START_MS / 1000 + 100, "the alarm starts when the value is judged"
+    rule.restore()
+    assert not rule.is_starting and not rule.warning
+
+
+def test_forgotten_keys_and_triggers_are_not_judged() -> None:
+    records = [record(key, {"level": 4}) for key in "ab"]
+    assert judge(rule_of(when="level > 3", forget_s=60), *records, silent_s={"a": 61}) == ["b firing"]
+    assert not rule_of(silent_s=60, notifies=False).is_starting
+
+
+def test_a_renamed_rule_continues_the_alarms_that_have_not_recovered() -> None:
+    rule = rule_of(when="level > 3", until="level < 2", for_s=600)
+    levels = {"a": 4, "b": 2.5, "c": 1, "d": None, "e": 4}
+    records = [record(key, {"level": level}) for key, level in levels.items()]
+    assert judge(rule, *records, inherited="abcd") == ["a firing", "b firing", "d firing"]
+
+
+def test_a_rule_on_silence_starts_from_silent_devices_and_keeps_them_through_an_edit() -> None:
+    rule, records = rule_of(silent_s=20, key="[ab]"), [record(key, {}) for key in "abc"]
+    assert judge(rule, *records, silent_s={"a": 600, "b": 3, "c": 600}) == ["a firing"]
+    wider = rule_of(silent_s=20)
+    wider.store = rule.store
+    wider.reset(is_rewound=False)
+    wider.restore()
+    assert judge(wider, *records, silent_s={"a": 600, "b": 3, "c": 600}) == ["c firing"]
+    assert send(wider, record("a", {}, headers=(RETAINED,))) == []
+    assert send(wider, record("a", {})) == ["a resolved"]
+
+
+def test_a_topic_that_is_already_silent_has_one_alarm() -> None:
+    assert judge(rule_of(silent_s=20), record("a", {}), record("b", {}), silent_s={"a": 600, "b": 601}) == [
+        "None firing"
+    ]
+
+
+def test_the_topic_overrides_the_table_and_deleted_keys_stay_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
+    topic: Any = Topic()
+    written = [record("early", 1), record("retired", 1), record("deleted", 1), Record(b"deleted", None), record("a", 2)]
+    topic.records = [item._replace(offset=offset) for offset, item in enumerate(written)]
+    table = [KnownRecord(key, shape_of(None, b"1"), b"1", START_MS) for key in ("a", "expired")]
+    start = RuleStart("topic", table, {"early": KnownDevice(0, 0)}, {"retired": time.time()})
+
+    def read(start: RuleStart) -> tuple[dict[bytes, bytes], tuple[str, ...]]:
+        current = current_values(start, TopicTail(), topic, TOPIC)
+        return {value.record.key: value.record.value for value in current.values}, current.unread
+
+    assert read(start) == ({b"expired": b"1", b"early": b"1", b"a": b"2"}, ())
+    assert read(replace(start, origin="recent", records=[])) == ({}, ())
+    monkeypatch.setattr(module, "OFFSETS_MAX", 4)
+    assert read(start) == ({b"expired": b"1", b"a": b"2"}, ("early",))

@@ -1,0 +1,83 @@
+"""The outages that reach the destinations of a rule, and rules whose labels have changed."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from headworks.core.alarms.notification_routes import withheld
+from headworks.home import Layout
+from headworks.model.alarms.alerts import Alert, Problem
+from headworks.model.alarms.rules import Alarms, RuleSpec
+from headworks.model.signals.devices import DeviceGroup
+from headworks.model.stage.specs import TargetState
+from headworks.model.state import State
+from headworks.system.alarms.rule_conditions import label_conditions
+from headworks.system.alarms.rule_relations import with_rule_relations
+from support.config import loaded_from
+
+CONFIGURATION = """
+platform: plant
+stages:
+  in: {from: 'mqtt://127.0.0.1/a/#', to: raw}
+  clean: {from: raw, to: readings}
+  other: {from: 'mqtt://127.0.0.1/b/#', to: unwatched}
+alerts:
+  routes:
+    - {to: 'http://127.0.0.1/critical', severity: critical}
+    - {to: 'http://127.0.0.1/low', rules: low}
+    - {to: 'http://127.0.0.1/line', severity: critical, labels: line=2}
+  rules:
+    high: {topic: readings, when: 'bar > ${label:maxbar}', severity: critical}
+    low: {topic: raw, when: bar < 1}
+"""
+LINE_1 = DeviceGroup.of({"pump": {"line": "1"}})
+
+
+@pytest.fixture(scope="module")
+def state(tmp_path_factory: pytest.TempPathFactory) -> State:
+    return State(spec=loaded_from(tmp_path_factory.mktemp("plant"), CONFIGURATION).spec)
+
+
+@pytest.mark.parametrize(
+    ("id", "devices", "expected"),
+    [
+        ("hung:worker", None, "critical low line"),
+        ("topics:broker", None, "critical low line"),
+        ("stage:main/in", LINE_1, "critical low"),
+        ("stage:main/in@north", None, "critical low line"),
+        ("stage-warning:main/in", LINE_1, "critical low"),
+        ("gateway:main/in:10.0.0.1:502", LINE_1, "critical low"),
+        ("main/clean", None, "critical line"),
+        ("stage-delay:main/alert-low", None, "low"),
+        ("stage-warning:main/in", None, ""),
+        ("device:main/in:pump", None, ""),
+        ("stage:main/other", None, ""),
+    ],
+)
+def test_an_outage_reaches_the_routes_of_the_rules_that_it_blinds(
+    state: State, id: str, devices: DeviceGroup | None, expected: str
+) -> None:
+    problem = with_rule_relations({id: Problem(id, "text", devices=devices)}, state)[id]
+    settings = state.spec.alerts
+    reached = [url for url in settings.to if not withheld({id: Alert(problem, 0, 0, 0)}, settings, url, 1)]
+    assert [url.rpartition("/")[2] for url in reached] == expected.split()
+
+
+def test_a_changed_label_is_reported_until_the_rule_restarts(state: State, tmp_path: Path) -> None:
+    def texts(**labels: str) -> list[str]:
+        members = {"north": {"member": {"labels": labels}}}
+        for name, content in ((Layout.NODE_IDENTITY, {"name": "north"}), (Layout.NODE_MEMBERS, members)):
+            (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+            (tmp_path / name).write_text(json.dumps(content))
+        return [f"{item.text}: {item.command}" for item in label_conditions(str(tmp_path), state, targets)]
+
+    alarms = Alarms([], expressions_digest=RuleSpec("high", when="bar > 8").expressions_digest)
+    targets = {"main/alert-high": [TargetState("alerts.high", alarms=alarms)]}
+    assert texts(maxbar="8") == []
+    assert texts(maxbar="3") == [
+        "rule high still uses the labels that this node had when it started: hw restart alert-high"
+    ]
+    assert "cannot start again" in texts()[0]
