@@ -54,6 +54,8 @@ class Alarms(TypedDict):
     is_idle: bool
     dropped: list[str]
     undecided: list[int]
+    is_starting: bool
+    expressions_digest: str
 
 class AlertCounts(TypedDict):
     total: int
@@ -307,6 +309,8 @@ class Device(TypedDict):
     interval_s: float
     labels: dict[str, str]
     shared_topic: str
+    kind: str
+    doubt: str
 
 class DeviceGroup(TypedDict):
     keys: list[str]
@@ -679,6 +683,7 @@ class Occurrence(TypedDict):
     serial: int
     at: float
     rearms: bool
+    since_at: float
 
 class OffsiteSummary(TypedDict):
     backup_at: float | None

@@ -253,3 +253,16 @@ def test_states_survive_changes_of_type_and_are_bounded(history, monkeypatch):
     kept = [item for rows in states_of(history) for item in rows_of(rows)]
     assert sorted((item["key"], item["v"]) for item in kept) == [("a", 1), ("b", 1.5), ("c", 2.5), ("c", 3.5)]
     assert {json.loads(item["headers"])[NODE_HEADER] for item in kept if item["key"] == "c"} == {"north", "south"}
+
+
+def test_states_keep_each_type_of_a_column_and_end_after_400_days(history):
+    history.archive(row("ancient", -500, v=1), row("a", 0, v=1))
+    history.archive(row("b", 1, v=1.5))
+    history.archive(row("c", 2, v="text"))
+    history.maintain("retention=10d")
+    history.archive(row("d", 3, v="text"))
+    history.load(row("e", 2.5, w=1))
+    history.archive(row("f", 19, v="text"))
+    history.maintain("retention=10d")
+    kept = sorted((item["key"], item.get("v")) for rows in states_of(history) for item in rows_of(rows))
+    assert kept == [("a", 1), ("b", 1.5), ("c", "text"), ("d", "text"), ("e", None)]

@@ -12,7 +12,7 @@ import msgspec
 
 from headworks.model.signals.validity import Recovery, Timing
 
-PATH, NODES_PATH, KEEPS_STATES_PATH = "/v1/signals/spans", "/v1/nodes/spans", "/v1/self/stage/signals"
+PATH, NODES_PATH, KEEPS_STATES_PATH = "/v1/signals/spans", "/v1/nodes/spans", "/v1/self/stage/spans"
 # How a source's records reach a topic: unchanged; each as one record, possibly with another key; or in any other way.
 Derivation = Literal["copied", "mapped", "reduced"]
 DERIVATIONS: tuple[Derivation, ...] = ("copied", "mapped", "reduced")
@@ -67,7 +67,7 @@ class CollectingSources(msgspec.Struct):
 
 
 class SignalTopic(msgspec.Struct):
-    """Response of GET /v1/self/stage/signals. The archive of such a topic keeps the last state of each device."""
+    """Response of GET /v1/self/stage/spans. The archive of such a topic keeps the last state of each device."""
 
     has_signals: bool
     schema: str = "hw.signals.topic/1"

@@ -190,6 +190,7 @@ class CollectionSpans:
             self._problems[name] = f"cannot read {path}, so reports may overlook earlier outages: {error}"
             with suppress(OSError):
                 path.rename(path.with_suffix(".damaged"))
+                files.sync(self._directory)
             return None
 
     def _write(self, contents: dict[str, bytes]) -> None:

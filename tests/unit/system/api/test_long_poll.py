@@ -105,6 +105,7 @@ def test_callers_that_wait_for_events_do_not_delay_the_next_system_process(tmp_p
         sockets = SimpleNamespace(open=[], restore_files=lambda _: asyncio.sleep(0))
         parts: Any = SimpleNamespace(controller=controller, history=history, unit_data=Channel(), api_sockets=sockets)
         parts.changes = SimpleNamespace(wake_readers=lambda: None)
+        parts.spans = SimpleNamespace(save=lambda: asyncio.sleep(0))
         http = Http({"type": "http", "method": "GET", "headers": [], "query_string": b"wait=300"})
 
         async def look() -> list[str]:
