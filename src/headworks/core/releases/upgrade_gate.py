@@ -346,7 +346,8 @@ def _service_gate(state: State, unit: UnitSpec, instance: Instance, rollout: Rol
     last, applied = instance.last, state.index.digests[unit.full_name]
     if run is not None and run.digest != applied and not restarts(unit):
         return PASSED  # it gets the release at its next start
-    if instance.status is Status.FAILED:  # a failure of the previous release is followed by a new start
+    if instance.status is Status.FAILED and not _will_restart(unit, instance):
+        # A failure of the previous release is followed by a new start.
         is_stale = last is not None and last.digest != applied and not rollout.is_back
         return Gate("pending" if is_stale or _restarts_after_outage(unit, last) else "failed", reason)
     is_healthy = instance.status in instance_rollout.HEALTHY
@@ -363,6 +364,14 @@ def _service_gate(state: State, unit: UnitSpec, instance: Instance, rollout: Rol
     if rollout.is_back:
         return PASSED
     return _tested(state, unit, instance, now, started_at)
+
+
+def _will_restart(unit: UnitSpec, instance: Instance) -> bool:
+    """An instance is also `failed` between an exit and an immediate restart. A standby gets no second attempt."""
+    last = instance.last
+    if last is None or last.exit is None or last.ended_at is None or instance.name == unit.standby_name:
+        return False
+    return isinstance(restart.restart(unit, instance), restart.RestartLater)
 
 
 def _restarts_after_outage(unit: UnitSpec, last: Run | None) -> bool:

@@ -199,3 +199,20 @@ def test_reboots_repeat_the_step_a_limited_number_of_times() -> None:
     shop.run(45)
     assert (shop.current, shop.is_upgrading) == (1, False)
     assert "deadline" in shop.state.releases["shop/2"].reason
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize(("crashes", "current"), [(1, 2), (2, 2), (3, 1)])
+def test_only_the_third_crash_after_a_long_run_fails_the_release(crashes: int, current: int, is_late: bool) -> None:
+    unit = ems(healthy_for_s=10.0)
+    shop = stopped(unit) if is_late else Shop(unit)
+    shop.tell(
+        e.Requested(Request("start", "start", ("shop/ems",), "pat", 0)) if is_late else deploy(release(2, [unit]))
+    )
+    for _ in range(crashes):
+        shop.run(5)
+        run = shop.state.instances["shop/ems"].run
+        assert run.version == "1.2"
+        shop.tell(e.RunEnded(run.id, Exit(code=1), 5.0))
+    shop.run(60)
+    assert (shop.current, shop.is_upgrading, shop.verdict(current)) == (current, False, Verdict.VERIFIED)
