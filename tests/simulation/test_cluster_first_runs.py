@@ -17,6 +17,7 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.core.cluster import convergence, preparation
+from headworks.core.releases.release_alerts import first_run_faults
 from headworks.model.cluster.assignments import ClusterApp
 from headworks.model.cluster.placement import NodeChoice
 from headworks.model.scheduling.triggers import Hours, Window
@@ -41,6 +42,7 @@ class Scenario:
         self.world, self.builds = world, builds
         self.started_at = world.now
         self.commits = Counter[str]()
+        self.more: list[UnitSpec] = []  # units to add to the next release
         second = int(world.wall) % 86_400
         self._hours = Hours(Window(start=(second, second + OPENS_S), stop=(second + CLOSES_S, second + 3000)))
 
@@ -61,6 +63,7 @@ class Scenario:
             replace(ems, triggers=(self._hours,)) if has_hours else ems,
             service("writer", 1, node=WORKERS, exclusive=True, lease_s=6.0, **common),
             service("agent", 2, node=NodeChoice(every=True), **common),
+            *self.more,
         ]
 
     async def deploy(self, number: int, *, has_hours: bool = False, wait_s: float = 200.0) -> Request:
@@ -95,6 +98,9 @@ class Scenario:
 
     def faults(self) -> list[str]:
         return [condition.id for condition in self.first.conditions.all()]
+
+    def failed_first_runs(self, node: str) -> list[str]:
+        return [fault.id for fault in first_run_faults(self.world.nodes[node].system.state)]
 
     def violations(self, expected: str) -> list[str]:
         running = self.running()
@@ -238,5 +244,54 @@ def test_a_server_that_cannot_prepare_a_release_alerts_and_fails_it_at_a_deadlin
         assert request.result.endswith("from 1.2: n3: the release was not prepared within 5 min: the disk is full")
         await asyncio.sleep(5)
         assert scenario.violations("1.1") == []
+
+    simulate(tmp_path, script)
+
+
+@pytest.mark.parametrize("node", [NodeChoice(names=("n3",)), NodeChoice(names=("n3",), every=True)])
+@pytest.mark.parametrize("is_good", [True, False])
+def test_a_service_without_a_node_during_its_deployment_is_tested_when_placed(
+    tmp_path: Path, is_good: bool, node: NodeChoice
+) -> None:
+    async def script(scenario: Scenario) -> None:
+        scenario.world.nodes["n3"].power_off()
+        await asyncio.sleep(OFF_S)
+        await scenario.deploy(1)
+        scenario.more = [service("probe", 1, node=node, smoke=SMOKE, ready=Ready("spawned"), healthy_for_s=1.0)]
+        assert (await scenario.deploy(2)).status == "done"
+        scenario.builds.wrong = set() if is_good else {("1.2", "n3", "shop/probe")}
+        scenario.world.nodes["n3"].power_on()
+        await asyncio.sleep(OFF_S)
+        assert scenario.host_of("probe") == "n3" and scenario.app.current == 2
+        assert scenario.violations("1.2") == ([] if is_good else ["shop/probe 1.2 was never tested"])
+        assert scenario.failed_first_runs("n3") == ([] if is_good else ["first-run:shop/probe"])
+
+    simulate(tmp_path, script)
+
+
+def test_a_verified_service_is_not_tested_again_when_it_moves(tmp_path: Path) -> None:
+    async def script(scenario: Scenario) -> None:
+        await scenario.deploy(1)
+        scenario.builds.passed.clear()
+        scenario.world.nodes[scenario.host_of("ems")].power_off()
+        await asyncio.sleep(OFF_S)
+        assert scenario.host_of("ems") == scenario.host_of("writer")
+        assert (scenario.builds.passed, scenario.untested()) == (set(), [])
+
+    simulate(tmp_path, script)
+
+
+def test_a_restored_release_is_tested_on_the_node_to_which_its_service_has_moved(tmp_path: Path) -> None:
+    async def script(scenario: Scenario) -> None:
+        await scenario.deploy(1, has_hours=True)
+        host = scenario.host_of("ems")
+        await scenario.until(CLOSES_S + 5)
+        await scenario.deploy(2, has_hours=True)
+        await scenario.deploy(3, has_hours=True)
+        scenario.builds.wrong = {(name, node, "shop/ems") for name in ("1.2", "1.3") for node in WORKERS.names}
+        scenario.world.nodes[host].power_off()
+        await scenario.until(OPENS_S + 40)
+        assert scenario.app.current == 2
+        assert scenario.failed_first_runs(scenario.host_of("ems")) == ["first-run:shop/ems"]
 
     simulate(tmp_path, script)

@@ -221,10 +221,10 @@ class ReleasePrepared(msgspec.Struct, frozen=True):
 class AssignmentApplied(msgspec.Struct, frozen=True):
     """This node was assigned these instances of an app, by unit name within the app.
 
-    A node that does not have the app activates the release at once, without waves or smoke tests, because other nodes
+    A node that does not have the app activates the release at once, without waves, because other nodes
     already run it. Instances that are new here do not start if the app is `held`, or if they are in `came_held` or
-    `came_stopped`. Those in `came_started` start without a trigger. The units in `came_untested` have yet to pass
-    their smoke tests.
+    `came_stopped`. Those in `came_started` start without a trigger. New services run their smoke tests, except those in
+    `came_verified`; a failure of those in `came_untested` rolls the release back.
     """
 
     app: str
@@ -235,6 +235,7 @@ class AssignmentApplied(msgspec.Struct, frozen=True):
     came_stopped: tuple[str, ...] = ()
     came_started: tuple[str, ...] = ()
     came_untested: tuple[str, ...] = ()
+    came_verified: tuple[str, ...] = ()
 
 
 class UnitLeased(msgspec.Struct, frozen=True):

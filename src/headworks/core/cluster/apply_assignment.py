@@ -1,8 +1,8 @@
 """Applies an assignment, which changes the instances of a cluster app that this node runs.
 
 An assignment does not change the release, so it needs no waves: added instances start, removed ones stop, and the rest
-keep running. Only a service that arrives untested is tested. The whole release is stored: `Release.spec` has the units
-as this node runs them, and `Release.elsewhere` has the others.
+keep running. An arriving service is tested unless another node has verified it. The whole release is stored:
+`Release.spec` has the units as this node runs them, and `Release.elsewhere` has the others.
 
 Called by `fold.py`; `system/cluster/apps/assignment.py` reports the events.
 """
@@ -114,8 +114,9 @@ def assignment_applied(draft: Draft, event: AssignmentApplied, now: Now) -> None
     existing = set(draft.instances)
     use_release(draft, app, now)
     if (assigned := release_of(draft, app, event.number)) is not None:
-        arrived = {f"{app}/{name}" for name in event.came_untested} - {unit_of(name) for name in existing}
-        trials.follow_assignment(draft, assigned, arrived)
+        arrived = {f"{app}/{name}" for name in event.units if name not in event.came_verified}
+        arrived -= {unit_of(name) for name in existing}
+        trials.follow_assignment(draft, assigned, arrived, {f"{app}/{name}" for name in event.came_untested})
     held = {f"{app}/{name}" for name in event.came_held}
     for name in sorted(draft.instances.keys() - existing):  # holds on other local instances are not inherited
         put_instance(draft, draft.instances[name], held=event.held or name in held)

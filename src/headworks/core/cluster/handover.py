@@ -68,6 +68,7 @@ class Handover:
         self.cluster, self.apps, self.placed, self.now = cluster, apps, placed, now
         self._unassigned_units = _unassigned_units(cluster, apps)
         self._marked: dict[tuple[_Mark, str], set[str]] = {}  # for each app
+        self._verdicts: dict[tuple[str, int], tuple[set[str], set[str]]] = {}  # by app and release
 
     def brings(self, node: str) -> bool:
         """Whether a node runs an app that is not in any assignment yet."""
@@ -102,37 +103,51 @@ class Handover:
                 )
                 if turn.is_back and (is_held or held or stopped or started):
                     assignment = replace(assignment, is_new=False)  # only a plain assignment carries these over
-                assignments[name] = replace(
-                    assignment,
-                    came_held=held,
-                    came_stopped=stopped,
-                    came_started=started,
-                    came_untested=self._untested(node, name, assignment),
-                )
+                assignment = replace(assignment, came_held=held, came_stopped=stopped, came_started=started)
+                assignments[name] = self._with_verdicts(node, name, assignment)
         return replace(before, apps=assignments, draining=self.cluster.nodes[node].draining)
 
-    def _untested(self, node: str, app: str, assignment: AppAssignment) -> tuple[str, ...]:
-        """The units that move to this node from one on which they have not passed the release's smoke tests."""
+    def _with_verdicts(self, node: str, app: str, assignment: AppAssignment) -> AppAssignment:
+        """Add what other nodes know about the smoke tests of arriving units, until the node has applied it."""
         before = self.cluster.share(node, app) or AppAssignment(0, {})
-        inherited = () if self.cluster.has_assignment(node) else before.came_untested
         arriving = assignment.units.keys() - before.units.keys()
-        if not arriving and not inherited:
-            return ()
+        untested, verified = set[str](), set[str]()
+        if before.release == assignment.release and not self._has_applied(node, app, assignment):
+            untested = assignment.units.keys() & set(before.came_untested)
+            verified = assignment.units.keys() & set(before.came_verified)
+        if not (arriving or untested or verified) or not self._may_read_verdicts(node):
+            return assignment
+        if arriving:
+            untested_elsewhere, verified_elsewhere = self._verdicts_on(app, assignment.release)
+            untested |= arriving & untested_elsewhere
+            verified |= arriving & verified_elsewhere - untested
+        return replace(assignment, came_untested=tuple(sorted(untested)), came_verified=tuple(sorted(verified)))
+
+    def _may_read_verdicts(self, node: str) -> bool:
+        """Whether this node and all servers accept these fields in its assignment."""
         readers = (name for name, member in self.cluster.nodes.items() if name == node or not member.edge)
-        if not all(self.cluster.reports.get(name, EMPTY_REPORT).has_trials for name in readers):
-            return ()
-        untested = {unit for other in self.cluster.nodes for unit in self._untested_on(other, app, assignment.release)}
-        return tuple(sorted((arriving & untested) | (assignment.units.keys() & set(inherited))))
+        return all(self.cluster.reports.get(name, EMPTY_REPORT).has_trials for name in readers)
+
+    def _verdicts_on(self, app: str, release: int) -> tuple[set[str], set[str]]:
+        """The units of a release that are untested on some node, and those that are verified on some node."""
+        if (app, release) not in self._verdicts:
+            untested = {unit for node in self.cluster.nodes for unit in self._untested_on(node, app, release)}
+            self._verdicts[app, release] = untested, self.cluster.verified_units(app, release)
+        return self._verdicts[app, release]
 
     def _untested_on(self, node: str, app: str, release: int) -> set[str]:
-        """The units of a node that are untested in a release. All are, if the node has yet to finish its update."""
+        """The units of a node whose first run is still to come. All, if the node has yet to finish its update."""
         assignment, report = self.cluster.share(node, app), self.cluster.report(node, app)
         if assignment is None:
             return set()
         if report.release < release and (report.release or assignment.is_new):
             return set(assignment.units)
-        incoming = () if self.cluster.has_assignment(node) else assignment.came_untested
-        return {*incoming, *(report.untested if report.release == release else ())}
+        incoming = () if self._has_applied(node, app, assignment) else assignment.came_untested
+        return {*incoming, *(report.untested if report.release == release else ())} - set(report.failing)
+
+    def _has_applied(self, node: str, app: str, assignment: AppAssignment) -> bool:
+        """A node also accepts an assignment whose release it is still preparing."""
+        return self.cluster.has_assignment(node) and self.cluster.report(node, app).release == assignment.release
 
     def _inherited(self, mark: _Mark, node: str, app: str, assignment: AppAssignment) -> tuple[str, ...]:
         """The instances that were held, stopped or started before they moved to this node, and that keep that state.
@@ -141,7 +156,7 @@ class Handover:
         """
         before = self.cluster.share(node, app)
         assigned, inherited = (before.instances(), mark.in_share(before)) if before is not None else ([], ())
-        if self.cluster.has_assignment(node) and self.cluster.report(node, app).release == assignment.release:
+        if self._has_applied(node, app, assignment):
             inherited = ()
         if (mark, app) not in self._marked:
             self._marked[mark, app] = {

@@ -127,10 +127,7 @@ def _node_assignments(
         if rest is None or not moving.isdisjoint(rest[1].apps) or handover.brings(name):
             new = handover.share(name)
             assigned = written if written is not None and written == new else new
-            has_inherited = any(
-                assignment.came_held or assignment.came_stopped or assignment.came_started or assignment.came_untested
-                for assignment in assigned.apps.values()
-            )
+            has_inherited = any(assignment.has_inherited for assignment in assigned.apps.values())
             rest = (target, assigned) if _assigned_units(assigned) == target and not has_inherited else None
             assignments[name] = assigned
         else:

@@ -150,9 +150,8 @@ def next_event(
 
 def _applied(app: str, assignment: AppAssignment) -> AssignmentApplied:
     inherited = assignment.came_held, assignment.came_stopped, assignment.came_started
-    return AssignmentApplied(
-        app, assignment.release, assignment.units, assignment.held, *inherited, assignment.came_untested
-    )
+    verdicts = assignment.came_untested, assignment.came_verified
+    return AssignmentApplied(app, assignment.release, assignment.units, assignment.held, *inherited, *verdicts)
 
 
 def _are_assigned(state: State, app: str, numbers: Iterable[int], assignment: AppAssignment) -> bool:
@@ -166,8 +165,8 @@ def _applied_to_current(state: State, deployment: Deployment, assignment: AppAss
     current = release_of(state, deployment.app, deployment.current)
     if current is None or (placed := reassigned(state, current, assignment.release, assignment.units)) == current:
         return None
-    placement = replace(assignment, release=current.number, units=local_units(placed), came_untested=())
-    return _applied(deployment.app, placement)
+    placement = replace(assignment, release=current.number, units=local_units(placed))
+    return _applied(deployment.app, replace(placement, came_untested=(), came_verified=()))
 
 
 def withdrawal(

@@ -77,22 +77,15 @@ def _after_late_failure(cluster: Cluster, name: str, app: ClusterApp) -> Cluster
     """
     for node in sorted(cluster.reports.keys() & cluster.nodes.keys()):
         failure = cluster.report(node, name).late_failure
-        if failure is None or failure.release != app.current or _is_verified(cluster, name, app, failure.unit):
+        if failure is None or failure.release != app.current:
             continue
+        if failure.unit in cluster.verified_units(name, app.current):
+            continue  # the failure is specific to this node
         if (target := rollback_target(cluster_history(app, cluster.releases.get(name, {})))) is not None:
             reached, reason = tuple(cluster.holders(name)), f"{node}: {failure.reason}"
             rollout = NodeRollout(target, app.current, app.request, BY, reached, is_back=True, reason=reason)
             return replace(app, rollout=rollout)
     return app
-
-
-def _is_verified(cluster: Cluster, name: str, app: ClusterApp, unit: str) -> bool:
-    """Whether a unit of the current release has passed on some node, so that its failure is specific to another."""
-    reports = (cluster.report(node, name) for node, report in cluster.reports.items() if report.has_trials)
-    return any(
-        report.release == app.current and unit in (report.units or ()) and unit not in report.untested
-        for report in reports
-    )
 
 
 def is_rejected(app: ClusterApp, number: int) -> bool:

@@ -68,6 +68,12 @@ class Cluster(Struct, frozen=True):
         assignment = self.share(node, app)
         return self.report(node, app).failed if assignment is not None and assignment.release == number else ""
 
+    def verified_units(self, app: str, number: int) -> set[str]:
+        """The units of a release that have no smoke test left to pass on some node, according to its last report."""
+        reports = (self.report(node, app) for node, report in self.reports.items() if report.has_trials)
+        current = (report for report in reports if report.release == number)
+        return {unit for report in current for unit in report.units or () if unit not in report.untested}
+
     def has_assignment(self, node: str) -> bool:
         """Whether a node has accepted its newest assignment."""
         return self.reports.get(node, EMPTY_REPORT).share >= self.revisions.get(node, 0)

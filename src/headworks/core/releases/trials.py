@@ -219,11 +219,24 @@ def _reopen(draft: Draft, release: Release, rollout: Rollout, reason: str, now: 
 # --- in a cluster
 
 
-def follow_assignment(draft: Draft, release: Release, arrived: Iterable[str]) -> None:
-    """Add trials for services that have `arrived` untested from another node, and drop those of services that left."""
+def follow_assignment(draft: Draft, release: Release, arrived: Iterable[str], untested: Collection[str]) -> None:
+    """Add trials for the services that have `arrived` unverified, and drop those of services that have left.
+
+    Only those that were `untested` on their previous node can cause a rollback, whose target only the leader knows.
+    The others either ran nowhere during the deployment, so the previous release is no remedy, or may have been verified
+    long ago by a node that has been removed since.
+    """
     local = {name: unit for name, unit in release.spec.units.items() if unit.instance_names()}
     trials = {name: trial for name, trial in trials_of(release).items() if name in local}
-    for name in arrived:
+    for name in sorted(arrived):
         if name in local and smoke_of(local[name]) and run_digest(local[name]) == draft.index.digests.get(name):
-            trials.setdefault(name, Trial())  # only the leader knows the release to restore
+            pauses = upgrade_gate.upgrade_of(local[name]).on_failure == "pause"
+            trials.setdefault(name, Trial(only_alerts=pauses or name not in untested))
     put_trials(draft, release, trials)
+
+
+def for_moved_services(abandoned: Release | None, restored: Release) -> dict[str, Trial]:
+    """Trials of a restored release for the services that came to this node untested. They never ran that one here."""
+    moved = (name for name, trial in trials_of(abandoned).items() if not trial.fallback)
+    units = ((name, restored.spec.units.get(name)) for name in moved)
+    return {name: Trial(only_alerts=True) for name, unit in units if unit and smoke_of(unit) and unit.instance_names()}

@@ -34,6 +34,7 @@ from headworks.core.releases.upgrade_waves import changed_units, waves
 from headworks.core.releases.verdicts import release_on_trial, trials_of
 from headworks.core.supervision import standby
 from headworks.model.actions import Decision, EndUpgrade, EnterWave, NoteProgress, PauseUpgrade, RollBack
+from headworks.model.cluster.assignments import BY
 from headworks.model.events import (
     BootSeen,
     ReleaseMarked,
@@ -127,7 +128,10 @@ def _reset_trials(draft: Draft, app: str, rollout: Rollout) -> None:
         return
     kept = trials_of(release) if rollout.is_back else {}
     overruled = {name: Trial(only_alerts=True) for name, trial in kept.items() if trial.failure}
-    trials.put_trials(draft, release, {**kept, **overruled})
+    request = draft.requests.get(rollout.request)
+    is_cluster_rollback = rollout.is_back and request is not None and request.by == BY
+    moved = trials.for_moved_services(release_of(draft, app, rollout.new), release) if is_cluster_rollback else {}
+    trials.put_trials(draft, release, {**moved, **kept, **overruled})
 
 
 def _queue(draft: Draft, deployment: Deployment, event: UpgradeRequested, now: Now) -> None:

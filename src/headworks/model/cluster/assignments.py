@@ -208,8 +208,8 @@ class AppAssignment(Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     `request` activated the release. With `is_new`, no node has verified it yet, so it is activated in waves, with smoke
     tests. `leaving` records, for the next leader, the instances that are moving to another node. `came_held`,
     `came_stopped` and `came_started` list those that were held, stopped or started on their previous node.
-    `came_untested` lists the units that have not passed this release's smoke tests there. It is set only if every node
-    that reads it `has_trials`.
+    `came_untested` lists the units that have not passed this release's smoke tests there, and `came_verified` those
+    that have. These two are set only if every node that reads them `has_trials`.
     """
 
     release: int
@@ -223,6 +223,12 @@ class AppAssignment(Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     came_stopped: tuple[str, ...] = ()
     came_started: tuple[str, ...] = ()
     came_untested: tuple[str, ...] = ()
+    came_verified: tuple[str, ...] = ()
+
+    @property
+    def has_inherited(self) -> bool:
+        """Whether it carries state from other nodes, which the leader removes once the node has applied it."""
+        return any((self.came_held, self.came_stopped, self.came_started, self.came_untested, self.came_verified))
 
     def instances(self) -> list[str]:
         """The instance names: `api.2`, or `db` for an unnumbered unit."""
