@@ -140,47 +140,88 @@ def counter_shares(spec, steps, period):
     return shares, guesses
 
 
+def seconds(ms):
+    return max(ms / 1000, 1)
+
+
+def usual_pace(rises, t):
+    """The largest step, the fastest rate, and the factor of a leap. `rises` has the time, size and rate of each."""
+    days = defaultdict(list)
+    for at, size, rate in rises:
+        if size and at // DAY >= t // DAY - 7:
+            days[at // DAY].append((size, rate))
+    disregarded = min(2, len(days.keys() - {t // DAY}) // 2)
+    maxima = (sorted([0, *(max(rise[part] for rise in day) for day in days.values())]) for part in (0, 1))
+    return *(values[-1 - disregarded] for values in maxima), 10 if disregarded else 100
+
+
+def is_far_above(rise, ms, value, pace, adjacent=None):
+    """`adjacent` has the size and rate of further steps."""
+    step, rate = (max([pace[part], *(other[part] for other in adjacent or ())]) for part in (0, 1))
+    if not step:
+        return rise > max(value, 0) if adjacent is None else rise > 10 * value > 0
+    return rise > pace[2] * max(step, rate * seconds(ms))
+
+
 def counter_steps(readings, resets, rollover, max_rate, hold_ms):
     def is_possible(rise, ms):
-        return rise >= 0 and (max_rate is None or rise <= max(ms, 1000) / 1000 * max_rate)
+        return rise >= 0 and (max_rate is None or rise <= seconds(ms) * max_rate)
 
-    steps, levels, rises, recovered = [], [], [], set()
+    def is_fast(rise):
+        return is_far_above(rise, t - t0, v0, pace)
+
+    def is_leap(rise):
+        return is_fast(rise) and is_far_above(rise, t - t0, v0, pace, adjacent)
+
+    steps, levels, rises, recovered, surge = [], [], [], set(), []
     t0, v0 = readings[0] if readings else (0, 0)
-    for (t, v), (t_next, v_next) in pairwise([*readings[1:], (math.inf, 0)]):
+    for (t, v), (t_next, v_next) in pairwise([*readings[1:], (math.inf, -math.inf)]):
         levels = [level for level in levels if t - level[0] <= 7 * DAY][-32:]
+        adjacent, surge = [*surge, (max(v_next - v, 0), max(v_next - v, 0) / seconds(t_next - t))], []
         if not resets and v > v_next >= v0 > 0 and t_next - t <= 7 * DAY:
             steps.append((t, t, 0, "glitch"))
             continue
-        rise, guess, is_doubtful = v - v0, "", False
-        for number, (_, old_t, old, size, count, pace) in enumerate(levels):
+        rise, guess, is_doubtful, pace = v - v0, "", False, usual_pace(rises, t)
+        wrapped = rise + (rollover or 0)
+        wraps = rollover and rise < 0 and is_possible(wrapped, t - t0) and wrapped < rollover / (2 if max_rate else 10)
+        for number, (_, old_t, old, size, count, kind, largest) in enumerate(levels):
             returns = v0 < old <= v if size < 0 else v < v0
             if not returns or count in recovered or abs(rise) <= abs(size) / 2 or not is_possible(v - old, t - old_t):
                 continue
-            if resets and is_possible(rise, t - t0) and -size >= old / 10:
-                leap = rise / pace if pace and t - t0 <= hold_ms else 0
+            if kind == "declared" and is_possible(rise, t - t0):
+                leap = rise / largest if largest and t - t0 <= hold_ms else 0
                 is_doubtful |= leap > 2
                 if leap <= 10:
+                    continue
+            if kind == "leap":
+                declared = [wrapped] * bool(wraps) + [v] * resets
+                if not old or v - old >= size / 2 or any(item < size / 2 and not is_fast(item) for item in declared):
                     continue
             recovered = {earlier for earlier in recovered if earlier < count}
             del steps[count:], levels[number:]
             t0, rise, guess = old_t, v - old, "glitch"
             break
         else:
-            wrapped = rise + (rollover or 0)
             if is_possible(rise, t - t0):
-                rises.append((t, rise))
-                is_doubtful |= rise > max(v0, 1) and not (resets or rollover or max_rate)
-                guess = "jump" if is_doubtful else ""
-            elif (
-                rollover and rise < 0 and is_possible(wrapped, t - t0) and wrapped < rollover / (2 if max_rate else 10)
-            ):
-                rise = wrapped
+                if is_leap(rise):
+                    levels.append((t, t0, v0, rise, len(steps), "leap", 0))
+                guess = "jump" if is_doubtful or is_leap(rise) else ""
+                rises.append((t, rise, rise / seconds(t - t0)))
+                surge = [rises[-1][1:]] if is_fast(rise) else []
             else:
-                pace = max([0, *(size for at, size in rises if at // DAY >= t // DAY - 7)])
-                recovered |= {count for _, _, old, size, count, _ in levels if size < 0 and v0 >= old + size / 2}
-                levels.append((t, t0, v0, rise, len(steps), pace))
-                is_reset = rise < 0 and (-rise >= v0 / 10 if resets else v <= v0 / 10) and is_possible(v, t - t0)
-                rise, guess = (v, "" if resets else "reset") if is_reset else (0, "jump")
+                largest = max([0, *(size for at, size, _ in rises if at // DAY >= t // DAY - 7)])
+                recovered |= {count for _, _, old, size, count, _, _ in levels if size < 0 and v0 >= old + size / 2}
+                is_low = rise < 0 and (-rise >= v0 / 10 if resets else v <= v0 / 10)
+                wraps = wraps and not is_leap(wrapped)
+                levels.append(
+                    (t, t0, v0, rise, len(steps), "declared" if wraps or (resets and is_low) else "", largest)
+                )
+                if wraps:
+                    rise = wrapped
+                elif is_low and is_possible(v, t - t0):
+                    rise, guess = v, ("jump" if is_leap(v) else "") if resets else "reset"
+                else:
+                    rise, guess = 0, "jump"
         steps.append((t0, t, rise, guess))
         t0, v0 = t, v
     return steps

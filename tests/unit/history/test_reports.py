@@ -11,8 +11,9 @@ from headworks.errors import Refused
 from headworks.historian.reports.ranges import ReportRequest, period_starts, requested_span
 from headworks.history.changes.edits import RowSelection, Update
 from headworks.history.reports import ledger
-from headworks.history.reports.counters import Counter, Reading
+from headworks.history.reports.counters import Counter
 from headworks.history.reports.periods import Calendar
+from headworks.model.signals.counters import Reading
 from headworks.signals.labels import TopicLabels
 from support.reports import (
     BERLIN,

@@ -7,11 +7,13 @@ from functools import partial
 from typing import NamedTuple
 
 from headworks.history.reports.cells import Totals
-from headworks.history.reports.counters import EXCURSION_MS_MAX, Counter, Reading, Rise, Step
+from headworks.history.reports.counters import EXCURSION_MS_MAX, Counter, Rise, Step
+from headworks.history.reports.lifetimes import lifetime_of
 from headworks.history.reports.periods import Grid
 from headworks.history.reports.series import Membership, Series
 from headworks.history.reports.summaries import Run, is_good
 from headworks.model.history.reports import MeasureSpec
+from headworks.model.signals.counters import Pace, Reading
 from headworks.signals.timelines import MEMORY_MS, NEVER_MS, Timeline
 
 
@@ -39,8 +41,11 @@ class CounterSeries(Series):
     ) -> None:
         super().__init__(measure, grid, membership, timeline)
         self._reread = reread
-        self._counter = Counter[_Arrival](measure, self._book_step)
+        self._counter = Counter[_Arrival](measure, self._book_step, self._hold_ms_at, grid.start_ms - EXCURSION_MS_MAX)
         self._next_ms: int | None = None  # the first good reading after the range
+
+    def _hold_ms_at(self, time_ms: int) -> int:
+        return lifetime_of(self._measure, self._timeline.timing_at(time_ms)).hold_ms
 
     @property
     def _is_polled(self) -> bool:
@@ -65,7 +70,7 @@ class CounterSeries(Series):
         arrival = _Arrival(earlier_totals if was_polled else self._totals, was_polled, follows_outage)
         self._counter.add(Reading(run.first_ms, run.first), arrival)
         if (run.last_ms, run.last) != (run.first_ms, run.first):
-            rise = Rise(Reading(run.last_ms, run.last), run.inner, partial(self._reread, run))
+            rise = Rise(Reading(run.last_ms, run.last), Pace(run.inner, run.rate), partial(self._reread, run))
             self._counter.add(rise, _Arrival(self._totals, self._is_polled))
         if self._next_ms is None and run.first_ms >= self._grid.end_ms:
             self._next_ms = run.first_ms

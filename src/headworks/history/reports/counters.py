@@ -3,6 +3,8 @@
 Unlike `model/signals/counters.py`, which must decide as each reading arrives, this can revise a guess: if the counter
 returns abruptly to an earlier level, everything in between was a glitch. The steps since such a level are held back
 until then.
+
+`rollover` and `resets` only explain a fall. Every increase that is counted is compared with the pace (`pace.py`).
 """
 
 from __future__ import annotations
@@ -13,23 +15,18 @@ from dataclasses import dataclass, field
 from typing import Generic, Literal, NamedTuple, TypeVar
 
 from headworks.history.files.file_names import DAY_MS
+from headworks.history.reports.pace import PACE_DAYS, RecentPace
 from headworks.model.history.reports import MeasureSpec
+from headworks.model.signals.counters import Pace, Reading, is_declared_reset, is_plausible, seconds_between
 
 EXCURSION_MS_MAX = 7 * DAY_MS
-PACE_DAYS = 7  # the pace is the largest step of these earlier UTC days
-DOUBT_FACTOR, LEAP_FACTOR = 2, 10  # of the pace; a return after a declared reset is then noted, or cancels it
+LOOKBACK_MS = EXCURSION_MS_MAX + PACE_DAYS * DAY_MS  # in which all readings can affect a step
+DOUBT_FACTOR, RETURN_FACTOR = 2, 10  # of the largest step; a return after a declared fall is then noted, or cancels it
+VALUE_FACTOR = 10  # without any pace, a leap is this many times the counter's value
 EXCURSIONS_MAX = 32  # that can still be cancelled
-ELAPSED_MS_MIN = 1000  # readings that arrive together may have nearly the same timestamp
 ROUNDING = 1e-9  # a bound on the relative error of a difference
 Guess = Literal["", "reset", "jump", "glitch"]
 Owner = TypeVar("Owner")
-
-
-class Reading(NamedTuple):
-    """The value of a counter at a time."""
-
-    time_ms: int
-    value: float
 
 
 class Step(NamedTuple, Generic[Owner]):
@@ -43,42 +40,52 @@ class Step(NamedTuple, Generic[Owner]):
 
 
 class Rise(NamedTuple):
-    """Readings that rise plausibly up to `last`. `read` returns all of them from the first, which is expensive."""
+    """Readings of one day that rise plausibly up to `last`. `read` returns all of them, which is expensive."""
 
     last: Reading
-    largest_step: float
+    pace: Pace
     read: Callable[[], Sequence[Reading]]
+
+
+_Following = Reading | Rise | None
 
 
 @dataclass
 class _Excursion(Generic[Owner]):
     """The counter left its level `before` by `size`, with its reading at `since_ms`.
 
-    `pace` is set if that was a declared reset. After a gradual recovery, the excursion `is_final`.
+    `largest_step` is set if that was a declared reset or rollover. After a gradual recovery, the excursion `is_final`.
     """
 
     before: Reading
     since_ms: int
     size: float
-    pace: float | None
+    largest_step: float | None = None
+    is_counted_leap: bool = False
     is_final: bool = False
     steps: list[Step[Owner]] = field(default_factory=list)
 
 
-def lookback_ms(measure: MeasureSpec) -> int:
-    """How far back all readings can affect a step."""
-    return EXCURSION_MS_MAX + (PACE_DAYS * DAY_MS if measure.resets else 0)
-
-
 class Counter(Generic[Owner]):
-    """Passes each step to `book` once it is final. Deciding on a reading takes the next one."""
+    """Passes each step to `book` once it is final. Deciding on a reading takes the next one.
 
-    def __init__(self, measure: MeasureSpec, book: Callable[[Step[Owner]], None]) -> None:
+    `hold_ms_at` returns the lifetime of a reading. The steps before `judged_from_ms` only establish the pace.
+    """
+
+    def __init__(
+        self,
+        measure: MeasureSpec,
+        book: Callable[[Step[Owner]], None],
+        hold_ms_at: Callable[[int], float] = lambda _: math.inf,
+        judged_from_ms: int = 0,
+    ) -> None:
         self._measure, self._book = measure, book
+        self._hold_ms_at, self._judged_from_ms = hold_ms_at, judged_from_ms
         self._previous: Reading | None = None
         self._undecided: tuple[Reading | Rise, Owner] | None = None
         self._excursions = list[_Excursion[Owner]]()
-        self._largest_steps = dict[int, float]()  # by day, only with `resets`
+        self._pace = RecentPace()
+        self._surge = Pace()  # of the previous step, if that was far above the pace
 
     def add(self, entry: Reading | Rise, owner: Owner) -> None:
         """Add a reading, or a rise that begins with the previous reading."""
@@ -86,7 +93,7 @@ class Counter(Generic[Owner]):
             assert isinstance(entry, Reading)
             self._previous = entry
             return
-        self._decide(entry.last if isinstance(entry, Rise) else entry)
+        self._decide(entry)
         self._undecided = entry, owner
 
     def finish(self) -> None:
@@ -96,107 +103,157 @@ class Counter(Generic[Owner]):
             self._accept_oldest()
         self._previous = self._undecided = None
 
-    def _decide(self, following: Reading | None) -> None:
+    def _decide(self, following: _Following) -> None:
         if self._undecided is None:
             return
         assert self._previous is not None
         entry, owner = self._undecided
         if isinstance(entry, Reading):
             self._step(entry, following, owner)
-        elif self._may_hide_glitch(self._previous, entry, following):
+        elif self._may_hide_leap(entry) or self._may_hide_glitch(self._previous, entry, following):
             readings = entry.read()[1:]
-            for reading, after in zip(readings, [*readings[1:], following], strict=True):
+            afters: list[_Following] = [*readings[1:], following]
+            for reading, after in zip(readings, afters, strict=True):
                 self._step(reading, after, owner)
         else:
             self._record(self._previous, entry.last, entry.last.value - self._previous.value, "", owner)
-            self._note_pace(entry.last.time_ms, entry.largest_step)
+            self._pace.add(entry.last.time_ms, entry.pace)
+            self._surge = Pace()
 
-    def _may_hide_glitch(self, first: Reading, rise: Rise, following: Reading | None) -> bool:
+    def _may_hide_leap(self, rise: Rise) -> bool:
+        """If there is no pace yet, `summaries.py` has ended the run before each step that may be a leap."""
+        if rise.last.time_ms < self._judged_from_ms:
+            return False
+        pace, factor = self._pace.usual(rise.last.time_ms)
+        return 0 < factor * pace.step < rise.pace.step and factor * pace.rate < rise.pace.rate * (1 + ROUNDING)
+
+    def _may_hide_glitch(self, first: Reading, rise: Rise, following: _Following) -> bool:
         """Whether the last reading of a rise can be a spike, or one of its steps a return."""
-        last, largest_step = rise.last.value, rise.largest_step + abs(rise.last.value) * ROUNDING
-        if not self._measure.resets and following is not None and last - largest_step <= following.value < last:
+        last, largest_step = rise.last.value, rise.pace.step + abs(rise.last.value) * ROUNDING
+        falls_slightly = isinstance(following, Reading) and last - largest_step <= following.value < last
+        if falls_slightly and not self._measure.resets:
             return True
-        falls = (fall for fall in self._excursions if largest_step > DOUBT_FACTOR * (fall.pace or 0))
+        falls = (fall for fall in self._excursions if largest_step > DOUBT_FACTOR * (fall.largest_step or 0))
         return any(first.value < fall.before.value <= last and largest_step > -fall.size / 2 > 0 for fall in falls)
 
-    def _step(self, reading: Reading, following: Reading | None, owner: Owner) -> None:
+    def _step(self, reading: Reading, following: _Following, owner: Owner) -> None:
         assert self._previous is not None
-        before, measure = self._previous, self._measure
+        before, surge = self._previous, Pace()
         self._expire(reading.time_ms)
+        change, elapsed_s = reading.value - before.value, seconds_between(before, reading)
         if self._is_spike(before, reading, following):
             self._keep(Step(reading.time_ms, reading.time_ms, 0.0, "glitch", owner))
-            return
-        change, elapsed_ms = reading.value - before.value, reading.time_ms - before.time_ms
-        if (number := next(self._returns(before, reading, LEAP_FACTOR), None)) is not None:
+        elif (number := next(self._returns(before, reading, RETURN_FACTOR), None)) is not None:
             level = self._excursions[number].before
             del self._excursions[number:]
             self._record(level, reading, reading.value - level.value, "glitch", owner)
-        elif self._is_plausible(change, elapsed_ms):
-            self._note_pace(reading.time_ms, change)
-            self._record(before, reading, change, "jump" if self._is_doubtful(before, reading) else "", owner)
-        elif self._has_wrapped(change, elapsed_ms):
-            self._record(before, reading, change + (measure.rollover or 0), "", owner)
+        elif self._is_plausible(change, before, reading):
+            is_doubtful = next(self._returns(before, reading, DOUBT_FACTOR), None) is not None
+            if is_leap := self._is_leap(change, before, reading, following):
+                self._excursions.append(_Excursion(before, reading.time_ms, change, is_counted_leap=True))
+            if self._exceeds_pace(change, before, reading):
+                surge = Pace.of(change, elapsed_s)
+            self._pace.add(reading.time_ms, Pace.of(change, elapsed_s))
+            self._record(before, reading, change, "jump" if is_leap or is_doubtful else "", owner)
         else:
-            is_low = -change >= before.value / 10 if measure.resets else reading.value <= before.value / 10
-            pace = self._pace(reading.time_ms) if measure.resets and is_low else None
-            for earlier in self._excursions:
-                earlier.is_final |= earlier.size < 0 and before.value >= earlier.before.value + earlier.size / 2
-            self._excursions.append(_Excursion(before, reading.time_ms, change, pace))
-            if change < 0 and is_low and self._is_plausible(reading.value, elapsed_ms):
-                self._record(before, reading, reading.value, "" if measure.resets else "reset", owner)
-            else:
-                self._record(before, reading, 0.0, "jump", owner)
+            self._leave_level(before, reading, following, owner)
+        self._surge = surge
 
-    def _is_spike(self, before: Reading, reading: Reading, following: Reading | None) -> bool:
-        if self._measure.resets or following is None or following.time_ms - reading.time_ms > EXCURSION_MS_MAX:
+    def _leave_level(self, before: Reading, reading: Reading, following: _Following, owner: Owner) -> None:
+        """Record a fall, or a rise above `max_rate`."""
+        excursion = _Excursion[Owner](before, reading.time_ms, reading.value - before.value)
+        resets, wrapped = self._measure.resets, self._wrapped(before, reading)
+        is_low = is_declared_reset(before, reading) if resets else reading.value <= before.value / 10
+        has_wrapped = wrapped is not None and not self._is_leap(wrapped, before, reading, following)
+        guess: Guess
+        if wrapped is not None and has_wrapped:
+            increase, guess = wrapped, ""
+        elif not (excursion.size < 0 and is_low and self._is_plausible(reading.value, before, reading)):
+            increase, guess = 0.0, "jump"
+        elif resets:
+            increase, guess = reading.value, "jump" if self._is_leap(reading.value, before, reading, following) else ""
+        else:
+            increase, guess = reading.value, "reset"
+        if has_wrapped or (resets and is_low):
+            excursion.largest_step = self._pace.largest_step(reading.time_ms) or math.inf
+        for earlier in self._excursions:
+            earlier.is_final |= earlier.size < 0 and before.value >= earlier.before.value + earlier.size / 2
+        self._excursions.append(excursion)
+        self._record(before, reading, increase, guess, owner)
+
+    def _is_spike(self, before: Reading, reading: Reading, following: _Following) -> bool:
+        """A counter that resets may well read 3, 500, 4. Its spikes are leaps from which it returns."""
+        if self._measure.resets or not isinstance(following, Reading):
             return False
-        return reading.value > following.value >= before.value > 0
+        is_brief = following.time_ms - reading.time_ms <= EXCURSION_MS_MAX
+        return is_brief and reading.value > following.value >= before.value > 0
 
     def _returns(self, before: Reading, reading: Reading, factor: float) -> Iterator[int]:
         """The excursions from which a reading returns abruptly, oldest first.
 
-        A scale adds a batch in one step. So after a declared reset, the step must exceed the pace by `factor`.
+        A scale adds a batch in one step. So after a declared fall, the step must exceed all others by `factor`.
         """
-        change, elapsed_ms = reading.value - before.value, reading.time_ms - before.time_ms
+        change = reading.value - before.value
         for number, excursion in enumerate(self._excursions):
             level, size = excursion.before, excursion.size
-            if excursion.pace is not None and self._is_plausible(change, elapsed_ms):
-                is_leap = change > factor * excursion.pace and elapsed_ms <= self._measure.hold_ms
-                if not is_leap:
-                    continue
             returns = before.value < level.value <= reading.value if size < 0 else change < 0
-            continues = self._is_plausible(reading.value - level.value, reading.time_ms - level.time_ms)
-            if returns and continues and abs(change) > abs(size) / 2 and not excursion.is_final:
+            if not returns or excursion.is_final or abs(change) <= abs(size) / 2:
+                continue
+            if excursion.largest_step is not None and self._is_plausible(change, before, reading):
+                follows_outage = reading.time_ms - before.time_ms > self._hold_ms_at(before.time_ms)
+                if follows_outage or change <= factor * excursion.largest_step:
+                    continue
+            if excursion.is_counted_leap and not self._may_end_leap(excursion, before, reading):
+                continue
+            if self._is_plausible(reading.value - level.value, level, reading):
                 yield number
 
-    def _is_doubtful(self, before: Reading, reading: Reading) -> bool:
-        """Whether a rise that is counted needs a note."""
-        measure = self._measure
-        if measure.resets:
-            return next(self._returns(before, reading, DOUBT_FACTOR), None) is not None
-        return reading.value - before.value > max(before.value, 1) and not (measure.rollover or measure.max_rate)
+    def _may_end_leap(self, leap: _Excursion[Owner], before: Reading, reading: Reading) -> bool:
+        """Whether a fall leads back near the level before a leap, and is no ordinary reset or rollover."""
+        level = leap.before.value
+        is_near = level > 0 and reading.value - level < leap.size / 2
+        explanations = [self._wrapped(before, reading), reading.value if self._measure.resets else None]
+        return is_near and all(
+            increase is None or self._exceeds_pace(increase, before, reading) or increase >= leap.size / 2
+            for increase in explanations
+        )
 
-    def _note_pace(self, time_ms: int, step: float) -> None:
-        if self._measure.resets:
-            day = time_ms // DAY_MS
-            self._largest_steps[day] = max(step, self._largest_steps.get(day, 0.0))
-
-    def _pace(self, time_ms: int) -> float:
-        """Infinite if it is unknown."""
-        first_day = time_ms // DAY_MS - PACE_DAYS
-        self._largest_steps = {day: step for day, step in self._largest_steps.items() if day >= first_day}
-        return max(self._largest_steps.values(), default=0.0) or math.inf
-
-    def _is_plausible(self, increase: float, elapsed_ms: int) -> bool:
-        max_rate = self._measure.max_rate
-        return increase >= 0 and (max_rate is None or increase <= max(elapsed_ms, ELAPSED_MS_MIN) / 1000 * max_rate)
-
-    def _has_wrapped(self, change: float, elapsed_ms: int) -> bool:
-        """A larger increase is more likely a reset, unless `max_rate` confirms it."""
-        if (rollover := self._measure.rollover) is None or change >= 0:
+    def _exceeds_pace(self, increase: float, before: Reading, reading: Reading) -> bool:
+        """Without any pace, that is a rise by more than the counter's value."""
+        if reading.time_ms < self._judged_from_ms:
             return False
-        increase = change + rollover
-        return increase < rollover / (2 if self._measure.max_rate else 10) and self._is_plausible(increase, elapsed_ms)
+        pace, factor = self._pace.usual(reading.time_ms)
+        if not pace.step:
+            return increase > max(before.value, 0)
+        return pace.is_exceeded(increase, seconds_between(before, reading), factor)
+
+    def _is_leap(self, increase: float, before: Reading, reading: Reading, following: _Following) -> bool:
+        """Whether an increase is far above both the pace and the adjacent steps.
+
+        After steps of 5, a step of 30,000 is a leap if the next is 5 again. If that is 28,000, a machine has started.
+        """
+        if not self._exceeds_pace(increase, before, reading):
+            return False
+        pace, factor = self._pace.usual(reading.time_ms)
+        pace = pace.joined(self._surge)
+        if isinstance(following, Rise):
+            following = following.read()[1] if following.pace.step else None
+        if following is not None:
+            pace = pace.joined(Pace.of(following.value - reading.value, seconds_between(reading, following)))
+        if not pace.step:
+            return increase > VALUE_FACTOR * before.value > 0
+        return pace.is_exceeded(increase, seconds_between(before, reading), factor)
+
+    def _is_plausible(self, increase: float, before: Reading, reading: Reading) -> bool:
+        return is_plausible(increase, seconds_between(before, reading), self._measure.max_rate)
+
+    def _wrapped(self, before: Reading, reading: Reading) -> float | None:
+        """The increase if a fall can be a rollover. A larger one is more likely a reset, unless `max_rate` is set."""
+        if (rollover := self._measure.rollover) is None or reading.value >= before.value:
+            return None
+        increase = reading.value - before.value + rollover
+        is_small = increase < rollover / (2 if self._measure.max_rate else 10)
+        return increase if is_small and self._is_plausible(increase, before, reading) else None
 
     def _record(self, before: Reading, reading: Reading, increase: float, guess: Guess, owner: Owner) -> None:
         self._expire(reading.time_ms)

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from functools import reduce
 
 from headworks.history.files.file_names import DAY_MS
-from headworks.history.reports.counters import EXCURSION_MS_MAX, PACE_DAYS, lookback_ms
+from headworks.history.reports.counters import LOOKBACK_MS
 from headworks.history.reports.ledger import Ledger
 from headworks.history.reports.periods import Grid
 from headworks.history.reports.readings import day_span
@@ -19,7 +19,7 @@ from headworks.history.reports.summaries import Run, Summaries, is_good
 from headworks.model.history.reports import ReportSpec
 from headworks.signals.timelines import MEMORY_MS
 
-CONTEXT_MS = MEMORY_MS + EXCURSION_MS_MAX + (PACE_DAYS + 2) * DAY_MS  # beyond a range, in which a reading can affect it
+CONTEXT_MS = MEMORY_MS + LOOKBACK_MS + 2 * DAY_MS  # beyond a range, in which a reading can affect it
 _QUALITY, _VALUE = ":quality", ":value"  # no label has such a name
 _RunsByKey = dict[str, list[Run]]
 
@@ -29,10 +29,10 @@ class Scan:
 
     def __init__(self, report: ReportSpec, grid: Grid, days: list[int], summaries: Summaries, ledger: Ledger) -> None:
         self._grid, self._summaries, self._ledger = grid, summaries, ledger
-        counters = [measure for measure in report.measures if measure.kind == "increase"]
+        lookback_ms = LOOKBACK_MS if any(measure.kind == "increase" for measure in report.measures) else 0
         oldest = bisect_left(days, (grid.start_ms - CONTEXT_MS) // DAY_MS)
         self._margin_ms = max(round(measure.interval_s * 1000) for measure in report.measures)
-        first = bisect_left(days, (grid.start_ms - max([self._margin_ms, *map(lookback_ms, counters)])) // DAY_MS)
+        first = bisect_left(days, (grid.start_ms - max(self._margin_ms, lookback_ms)) // DAY_MS)
         end = bisect_left(days, -(-(grid.end_ms + self._margin_ms) // DAY_MS))
         self._before, self._within, self._after = days[oldest:first], days[first:end], days[end:]
         self._pasts = [_RunsByKey() for _ in report.measures]  # the runs that determine the state after `_before`

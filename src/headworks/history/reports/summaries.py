@@ -22,7 +22,6 @@ import pyarrow.compute as pc
 
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.series_keys import origin_of, record_key
-from headworks.history.reports.counters import ELAPSED_MS_MIN, Reading
 from headworks.history.reports.lifetimes import centre_offset_ms, run_gap_ms_max
 from headworks.history.reports.periods import MINUTE_MS
 from headworks.history.reports.readings import (
@@ -35,6 +34,7 @@ from headworks.history.reports.readings import (
     table_source,
 )
 from headworks.model.history.reports import MeasureKind, MeasureSpec
+from headworks.model.signals.counters import ELAPSED_S_MIN, LEAP_FACTOR, Reading
 from headworks.signals.timelines import MEMORY_MS, Timeline, Timelines
 
 CACHED_RUNS_MAX = 250_000  # of one day
@@ -46,7 +46,8 @@ Doubt = Literal["", "uncertain", "repeated"]
 class Run(NamedTuple):
     """The values are NaN if the readings are bad, and None if they only have labels.
 
-    `inner` is the measure's total within the run, and for a counter its largest step.
+    `inner` is the measure's total within the run, and for a counter its largest step. `rate` is a counter's fastest
+    increase per second.
     """
 
     key: str
@@ -57,6 +58,7 @@ class Run(NamedTuple):
     last: float | None
     inner: float | None
     doubt: Doubt = ""
+    rate: float = 0.0
 
 
 Summary = list[list[Run]]  # by measure; the runs of a key are in order
@@ -227,15 +229,21 @@ def _runs(columns: dict[str, pa.Array], measure: MeasureSpec, dividers: _Divider
             inner = pc.if_else(breaks, 0.0, pc.greater(values, before).cast(pa.float64()))
         case _:
             inner = values
-    grouped = pa.table({"run": _numbered(breaks), "inner": inner}).group_by("run", use_threads=False)
     function = _AGGREGATES.get(measure.kind, "sum")
-    totals = grouped.aggregate([("inner", function)]).sort_by("run")[f"inner_{function}"]
+    steps, aggregates = pa.table({"run": _numbered(breaks), "inner": inner}), [("inner", function)]
+    if measure.kind == "increase":
+        steps = steps.append_column("rate", pc.divide(inner, _seconds(elapsed_ms)))
+        aggregates.append(("rate", "max"))
+    totals = steps.group_by("run", use_threads=False).aggregate(aggregates).sort_by("run")
     firsts = pc.indices_nonzero(breaks).cast(pa.int64())
     lasts = pc.subtract(pa.concat_arrays([firsts[1:], pa.array([len(times)])]), 1)
     labels = columns[LABELS].take(firsts) if LABELS in columns else pa.nulls(len(firsts))
     ends = [column.take(indices) for indices in (firsts, lasts) for column in (times, values)]
     named = pa.array(get_args(Doubt)).take(doubts.take(firsts))
-    return list(map(Run, *(item.to_pylist() for item in (columns["key"].take(firsts), labels, *ends, totals, named))))
+    fields = [columns["key"].take(firsts), labels, *ends, totals[f"inner_{function}"], named]
+    if measure.kind == "increase":
+        fields.append(totals["rate_max"])
+    return list(map(Run, *(item.to_pylist() for item in fields)))
 
 
 def _doubts(columns: dict[str, pa.Array], before: pa.Array, elapsed_ms: pa.Array, measure: MeasureSpec) -> pa.Array:
@@ -269,13 +277,19 @@ def _is_divided(columns: dict[str, pa.Array], elapsed_ms: pa.Array, dividers: Ca
 
 
 def _is_irregular(before: pa.Array, values: pa.Array, elapsed_ms: pa.Array, measure: MeasureSpec) -> pa.Array:
-    """The steps that `Counter` may not count as they are, or must note."""
+    """The steps that `Counter` may not count as they are, or may note although it knows no pace at the run's start."""
     rise = pc.subtract(values, before)
-    is_irregular = pc.or_(pc.less(rise, 0.0), pc.greater(rise, before))
+    previous_rise = _shifted(pc.fill_null_forward(pc.if_else(pc.greater(rise, 0.0), rise, None)))
+    is_leap = pc.greater(rise, pc.multiply(previous_rise, float(LEAP_FACTOR))).fill_null(False)
+    is_irregular = reduce(pc.or_, [pc.less(rise, 0.0), pc.greater(rise, before), is_leap])
     if measure.max_rate is None:
         return is_irregular
-    elapsed_s = pc.divide(pc.max_element_wise(elapsed_ms, ELAPSED_MS_MIN).cast(pa.float64()), 1000.0)
-    return pc.or_(is_irregular, pc.greater(rise, pc.multiply(elapsed_s, float(measure.max_rate))))
+    return pc.or_(is_irregular, pc.greater(rise, pc.multiply(_seconds(elapsed_ms), float(measure.max_rate))))
+
+
+def _seconds(elapsed_ms: pa.Array) -> pa.Array:
+    """Like `seconds_between`."""
+    return pc.max_element_wise(pc.divide(elapsed_ms.cast(pa.float64()), 1000.0), ELAPSED_S_MIN)
 
 
 def _slots(times: pa.Array, day: range, edges: Sequence[int]) -> pa.Array:

@@ -4,7 +4,9 @@ One reading cannot distinguish a reset from a glitch. So a reading that does not
 and the next one decides: it either continues the old series, or confirms the new one. A counter that is declared to
 reset needs no confirmation; see `advance_resetting`.
 
-Read next: `records/sql/counters.py`.
+Reports judge a step with the same `Pace` and tests, but in hindsight.
+
+Read next: `records/sql/counters.py` and `history/reports/counters.py`.
 """
 
 from __future__ import annotations
@@ -24,6 +26,26 @@ class Reading(NamedTuple):
 
     time_ms: int
     value: int | float  # an integer stays exact when it is stored
+
+
+class Pace(NamedTuple):
+    """The largest step of a counter, and its fastest increase per second. Both are 0 if it has not risen."""
+
+    step: float = 0.0
+    rate: float = 0.0
+
+    @classmethod
+    def of(cls, increase: float, elapsed_s: float) -> Pace:
+        """The pace of one step."""
+        return cls(increase, increase / elapsed_s)
+
+    def joined(self, other: Pace) -> Pace:
+        """The pace of the steps of both."""
+        return Pace(max(self.step, other.step), max(self.rate, other.rate))
+
+    def is_exceeded(self, increase: float, elapsed_s: float, factor: float = LEAP_FACTOR) -> bool:
+        """Whether a step is far larger and faster. After 5 a minute, 3,000 is so in a minute, but not in an hour."""
+        return 0 < factor * max(self.step, self.rate * elapsed_s) < increase
 
 
 class CounterState(NamedTuple):
@@ -113,9 +135,7 @@ def advance_resetting(
         return advance(state, reading, limits)._replace(before_reset=before_reset)
     accepted = state.accepted
     zero = Reading(accepted.time_ms, 0)
-    fall = _sum(accepted.value, -reading.value)
-    is_reset = fall > 0 and Decimal(repr(fall)) * RESET_DIVISOR >= Decimal(repr(accepted.value))
-    if is_reset and _increase(zero, reading, limits) is not None:
+    if is_declared_reset(accepted, reading) and _increase(zero, reading, limits) is not None:
         return _accept(state, zero, reading, reading.value)._replace(before_reset=accepted)
     if before_reset is not None and (rest := _recovered_increase(state, before_reset, reading, limits)) is not None:
         return _accept(state, accepted, reading, rest, Guess.RECOVERY)
@@ -126,6 +146,17 @@ def advance_resetting(
     else:
         step = _accept(state, accepted, reading, increase, _guess_of_rise(state, reading, limits))
     return step._replace(guess=Guess.OUTLIER if step.guess is Guess.DIP else step.guess, before_reset=before_reset)
+
+
+def is_declared_reset(before: Reading, after: Reading) -> bool:
+    """Whether a counter that is declared to reset has done so."""
+    fall = _sum(before.value, -after.value)
+    return fall > 0 and Decimal(repr(fall)) * RESET_DIVISOR >= Decimal(repr(before.value))
+
+
+def is_plausible(increase: float, elapsed_s: float, max_rate: float | None) -> bool:
+    """Whether a counter can have advanced by this much."""
+    return increase >= 0 and (max_rate is None or increase <= max_rate * elapsed_s)
 
 
 def _recovered_increase(
@@ -145,8 +176,8 @@ def _recovered_increase(
 
 def _exceeds_pace(state: CounterState, reading: Reading) -> bool:
     """Whether a counter that has risen before now rises by far more, and far faster, than ever."""
-    usual = max(state.peak_increase, state.peak_rate * _elapsed_s(state.accepted, reading))
-    return 0 < LEAP_FACTOR * usual < reading.value - state.accepted.value
+    pace = Pace(state.peak_increase, state.peak_rate)
+    return pace.is_exceeded(reading.value - state.accepted.value, seconds_between(state.accepted, reading))
 
 
 def _guess_of_rise(state: CounterState, reading: Reading, limits: CounterLimits) -> Guess | None:
@@ -167,7 +198,7 @@ def _guess_of_glitch(accepted: Reading, ignored: Reading) -> Guess:
 
 def _accept(state: CounterState, since: Reading, reading: Reading, increase: float, guess: Guess | None = None) -> Step:
     peak_increase = max(state.peak_increase, increase)
-    peak_rate = max(state.peak_rate, increase / _elapsed_s(since, reading))
+    peak_rate = max(state.peak_rate, increase / seconds_between(since, reading))
     return Step(CounterState(reading, reading, None, peak_increase, peak_rate), increase, guess=guess)
 
 
@@ -181,11 +212,12 @@ def _is_leap(state: CounterState, reading: Reading, increase: float, limits: Cou
     if (first.value > accepted.value) != (reading.value > accepted.value):  # the suspect was a glitch
         first = reading
     since_first = max(reading.value - first.value, 0)
-    rate = max(state.peak_rate, since_first / _elapsed_s(first, reading))
-    return increase - since_first > LEAP_FACTOR * rate * _elapsed_s(accepted, first)
+    rate = max(state.peak_rate, since_first / seconds_between(first, reading))
+    return increase - since_first > LEAP_FACTOR * rate * seconds_between(accepted, first)
 
 
-def _elapsed_s(before: Reading, after: Reading) -> float:
+def seconds_between(before: Reading, after: Reading) -> float:
+    """The time that a step is taken to have lasted."""
     return max((after.time_ms - before.time_ms) / 1000, ELAPSED_S_MIN)
 
 
@@ -197,8 +229,7 @@ def _increase(before: Reading, after: Reading, limits: CounterLimits) -> float |
             increase = _sum(increase, limits.rollover)
         if increase >= limits.rollover / 2:
             return None
-    is_too_fast = limits.max_rate is not None and increase > limits.max_rate * _elapsed_s(before, after)
-    return None if increase < 0 or is_too_fast else increase
+    return increase if is_plausible(increase, seconds_between(before, after), limits.max_rate) else None
 
 
 def _sum(first: float, second: float) -> float:

@@ -1,0 +1,132 @@
+"""The increase of a counter is right or has a note, whatever is declared. `counter_delta` has the same cases."""
+
+from __future__ import annotations
+
+import random
+from itertools import accumulate
+
+import pytest
+
+from headworks.history.reports.counters import Counter
+from headworks.history.reports.summaries import Summaries
+from headworks.model.signals.counters import CounterLimits, Reading, advance, advance_resetting
+from support.reports import DAY, HOUR, MINUTE, cells_of, local, measure, report_of
+from support.sizes import slow_except
+
+START, QUARTER = local("2026-01-05"), 15 * MINUTE
+RESETS, ROLLOVER = {"resets": True}, {"rollover": 1_000_000.0}
+# Hourly readings, the declaration, the sum of `counter_delta`, and the report's increase and notes.
+CASES = [
+    ([0, 0, 0, 0, 2, 5, 8], {}, 8, 8, ""),
+    ([5000, 5002, 5001, 5003], {}, 3, 3, "glitch"),
+    ([5000, 0, 0, 5001], {}, 1, 1, "glitch"),
+    ([5000, 3, 5], {}, 5, 5, "reset"),
+    ([65530, 4], {"rollover": 65536}, 10, 10, ""),
+    ([5000, 99999, 5001], {"max_rate": 1}, 1, 1, "glitch"),
+    ([5000, 80000, 80002], {"max_rate": 1}, 2, 2, "jump"),
+    ([0, 500, 0, 0, 500], RESETS, 1000, 1000, ""),
+    ([5000, 5001, 0, 1, 5004], RESETS, 4, 4, "glitch"),
+    ([5000, 5001, 5002, 5502, 6002, 6003], {}, 1003, 1003, ""),  # a machine runs for two hours
+    # The manual lists these differences.
+    ([50000, 50005, 80000, 80005], {}, 10, 30005, "jump"),
+    ([100, 110, 120, 20, 30, 40], {}, 60, 40, "jump"),
+    ([5000, 5010, 5020, 50300, 50400, 50500], {}, 220, 45500, "jump"),
+    ([5000, 5010, 0, 1, 2, 5020, 5030], {}, 5040, 30, "glitch"),
+    ([50000, 50005, 65535, 50015], RESETS, 65550, 15, "glitch"),
+]
+
+
+@pytest.mark.parametrize(("values", "settings", "streamed", "reported", "note"), CASES)
+def test_both_classifications(values, settings, streamed, reported, note):
+    readings = [Reading(number * HOUR, value) for number, value in enumerate(values)]
+    state, before_reset, total = None, None, 0
+    for reading in readings:
+        if settings.get("resets"):
+            step = advance_resetting(state, before_reset, reading, None)
+        else:
+            step = advance(state, reading, CounterLimits(**settings))
+        state, before_reset, total = step.state, step.before_reset, total + (step.increase or 0)
+    steps = []
+    counter = Counter(measure("increase", **settings), steps.append)
+    for reading in readings:
+        counter.add(reading, None)
+    counter.finish()
+    assert (total, sum(step.increase for step in steps)) == (streamed, reported)
+    assert "".join({step.guess for step in steps}) == note
+
+
+def load(history, **series):
+    rows = ((key, number, value) for key, values in series.items() for number, value in enumerate(values))
+    history.load(*({"key": key, "time": START + at * QUARTER, "v": float(value)} for key, at, value in rows))
+
+
+def days(history, settings, first, count):
+    report = report_of(measure("increase", hold_s=2700, **settings))
+    cells = cells_of(history, report, START + first * DAY, START + (first + count) * DAY)
+    return [(cell["key"], cell["increase"], cell["notes"].partition(" ")[0]) for cell in cells]
+
+
+@pytest.mark.parametrize("day", [0, 3])
+def test_a_declaration_does_not_turn_off_the_checks(history, day):
+    def meter(level, fault):
+        return [fault(number - at, level + 5 * (number - at)) for number in range(96 * (day + 2) + 1)]
+
+    at = 96 * day + 48
+    load(
+        history,
+        dropout=meter(950_000, lambda number, value: value if number else 0),
+        midnight=meter(50_000, lambda number, value: 65535 if 47 <= number <= 49 else value),
+        new_at_0=meter(950_000, lambda number, value: value if number <= 0 else 5 * number),
+        new_at_450k=meter(50_000, lambda number, value: value if number <= 0 else value + 400_000),
+        new_at_80k=meter(50_000, lambda number, value: value if number <= 0 else value + 30_000),
+        spike=meter(50_000, lambda number, value: value if number else 65535),
+    )
+    for settings in ({}, ROLLOVER, RESETS):
+        assert days(history, settings, day, 1) == [
+            ("dropout", 480, "glitch"),
+            ("midnight", 480, "glitch"),
+            ("new_at_0", 480, "" if settings == RESETS else "reset"),
+            ("new_at_80k", 30_480, "jump"),
+            ("new_at_450k", 400_480, "jump"),
+            ("spike", 480, "glitch"),
+        ], settings
+
+
+def test_a_regular_counter_is_not_read_again(history, monkeypatch):
+    monkeypatch.setattr(Summaries, "readings_of", lambda *_: pytest.fail("read again"))
+    chance = random.Random(1)
+    load(history, a=list(accumulate((chance.randrange(20) for _ in range(96 * 5)), initial=1000)))
+    assert {note for _, _, note in days(history, {}, 0, 5)} == {""}
+
+
+@pytest.mark.parametrize("seed", slow_except(range(30), 3))
+def test_a_cell_without_a_note_has_the_true_consumption(history, seed):
+    chance = random.Random(seed)
+    settings = chance.choice([{}, ROLLOVER, RESETS, ROLLOVER | {"max_rate": 100.0}])
+    series, used = {}, {}
+    for key in "abcd":
+        used[key] = [chance.randrange(3, 9) for _ in range(96 * 8)]
+        total, values = chance.choice([50_000, 950_000, 998_000]), []
+        faults = {96 * day + chance.randrange(90): chance.randrange(5) for day in (chance.randrange(3), 4, 6)}
+        stuck = []
+        for number, step in enumerate([0, *used[key]]):
+            fault = faults.get(number) if number > 1 else None
+            total = {0: 0, 1: total + chance.randrange(2000, 40_000)}.get(fault, total) + step
+            total %= settings.get("rollover", 2**32)
+            if fault in (2, 3, 4):
+                stuck = [{2: 0, 3: 65535, 4: total // 2}[fault]] * chance.randint(1, 3)
+            values.append(stuck.pop() if stuck else total)
+        series[key] = values
+    load(history, **series)
+    report = report_of(measure("increase", hold_s=2700, **settings), per="2h")
+    cells = cells_of(history, report, START, START + 8 * DAY)
+    plain = [cell for cell in cells if not cell["notes"]]
+    for cell in plain:
+        first = (cell["time"] - START) // QUARTER
+        assert (cell["increase"], cell["coverage"]) == (sum(used[cell["key"]][first : first + 8]), 1), (
+            settings,
+            series[cell["key"]][first - 3 : first + 12],
+        )
+    assert len(plain) > 0.7 * len(cells)
+    day = range(START + 6 * DAY, START + 7 * DAY)
+    assert cells_of(history, report, day.start, day.stop) == [cell for cell in cells if cell["time"] in day]
