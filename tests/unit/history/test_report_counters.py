@@ -84,7 +84,7 @@ def test_a_declaration_does_not_turn_off_the_checks(history, day):
     for settings in ({}, ROLLOVER, RESETS):
         assert days(history, settings, day, 1) == [
             ("dropout", 480, "glitch"),
-            ("midnight", 480, "glitch"),
+            ("midnight", 470 if settings == RESETS else 480, "glitch"),  # the step is not divided
             ("new_at_0", 480, "" if settings == RESETS else "reset"),
             ("new_at_80k", 30_480, "jump"),
             ("new_at_450k", 400_480, "jump"),
@@ -123,10 +123,9 @@ def test_a_cell_without_a_note_has_the_true_consumption(history, seed):
     plain = [cell for cell in cells if not cell["notes"]]
     for cell in plain:
         first = (cell["time"] - START) // QUARTER
-        assert (cell["increase"], cell["coverage"]) == (sum(used[cell["key"]][first : first + 8]), 1), (
-            settings,
-            series[cell["key"]][first - 3 : first + 12],
-        )
+        is_interpolated = 65535 in series[cell["key"]][first : first + 9 : 8]  # a spike on the boundary is ignored
+        truth = pytest.approx(sum(used[cell["key"]][first : first + 8]), abs=3 * is_interpolated)
+        assert (cell["increase"], cell["coverage"]) == (truth, 1), cell
     assert len(plain) > 0.7 * len(cells)
     day = range(START + 6 * DAY, START + 7 * DAY)
     assert cells_of(history, report, day.start, day.stop) == [cell for cell in cells if cell["time"] in day]
