@@ -10,6 +10,7 @@ from operator import itemgetter
 from zoneinfo import ZoneInfo
 
 from headworks.historian.reports.running import ComputedReport, finished
+from headworks.history.files.loaded_timings import load_sources
 from headworks.history.files.row_groups import ANY_TIME
 from headworks.history.reports.computing import History, compute
 from headworks.history.reports.periods import Calendar
@@ -44,8 +45,9 @@ def computed(history, report, start_ms, end_ms, *, cache=None, gaps=(), now_ms=N
     """`history` is an `ArchivedTopic`."""
     calendar = Calendar(BERLIN, SHIFTS, report.day_starts_minute)
     starts = calendar.starts(report.per, range(start_ms, end_ms))
-    days = StoredDays(history.snapshot(), [], ANY_TIME)
-    source = History(days, gaps, labels or TopicLabels(), MemoryCache() if cache is None else cache)
+    snapshot = history.snapshot()
+    days, loads = StoredDays(snapshot, [], ANY_TIME), list(load_sources(snapshot.journal.timings, report.topic))
+    source = History(days, gaps, labels or TopicLabels(), MemoryCache() if cache is None else cache, sources=loads)
     steps = compute(report, calendar, starts, source, now_ms=now_ms or local("2027-01-01"), scratch=history.path.parent)
     return ComputedReport(report, calendar, range(starts[0], starts[-1]), finished(steps))
 

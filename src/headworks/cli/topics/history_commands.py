@@ -6,6 +6,7 @@ import re
 import shlex
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import IO, TYPE_CHECKING, Any
 
@@ -15,7 +16,9 @@ from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import output_options
 from headworks.cli.topics.csv_options import csv_options
+from headworks.client import Answer
 from headworks.errors import Refused
+from headworks.foundation.durations import duration
 from headworks.operations.platform_zone import PlatformZone, zone_of
 
 if TYPE_CHECKING:  # these need an extra
@@ -23,6 +26,7 @@ if TYPE_CHECKING:  # these need an extra
     from headworks.history.files.journal import Journal
     from headworks.operations.listener import ThrottledProgress
 
+INTERVAL_S_MAX = 366 * 86_400
 _ASSIGNMENT = re.compile(r'\s*(?:"((?:[^"]|"")+)"\s*|([^=]+))=(.*\S)\s*', re.DOTALL)
 
 
@@ -91,7 +95,21 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
 @click.option("--signals", metavar="PATTERN", help="Split the names of signals, as in '{key}.{field}' or '{key}'.")
 @click.option("--signal-column", metavar="COLUMN", help="With one row per signal: the column that has its name.")
 @click.option("--value-column", metavar="COLUMN", help="With --signal-column: the column that has its value.")
-@click.option("--only", multiple=True, metavar="COLUMN=TEXT", help="Only rows such as Quality=Good. Repeatable.")
+@click.option("--only", multiple=True, metavar="COLUMN=TEXT", help="Only rows such as Site=North. Repeatable.")
+@click.option("--quality-column", metavar="COLUMN", help="The column that rates each row (default: `quality`).")
+@click.option(
+    "--good", multiple=True, metavar="QUALITY", help="A valid quality, such as 192; others are not. Repeatable."
+)
+@click.option(
+    "--interval",
+    metavar="DURATION",
+    help="The time between readings, or `changes` (default: the usual gap of each key).",
+)
+@click.option(
+    "--stamped",
+    type=click.Choice(["start", "end"]),
+    help="With `end`, totals have the time at which their --interval ends; they are stored at its start.",
+)
 @click.option("--from", "start", metavar="TIME", help="Only readings from this time on.")
 @click.option("--until", "end", metavar="TIME", help="Only readings before this time.")
 @click.option(
@@ -119,6 +137,9 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
     """
     from headworks.cli.query_extra import require_query_extra
 
+    interval_ms = _interval_ms(choice["interval"])
+    if choice["stamped"] == "end" and not interval_ms:
+        raise click.UsageError("--stamped end needs the length of the interval, such as --interval 15m")
     require_query_extra(cli, "load the files")
     from headworks.historian.loads.readings import Exports
     from headworks.historian.loads.shapes import ExportOptions
@@ -129,10 +150,39 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
     zone, progress = history_zone(cli), ThrottledProgress(cli.message)
     choice["csv"] = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})
     choice["period"] = period_of(zone, choice["start"], choice["end"])
+    choice["stamp_offset_ms"] = interval_ms if choice["stamped"] == "end" else 0
     options = ExportOptions(**{option: choice[option] for option in ExportOptions._fields})
     exports = Exports(files, options, zone.rules, progress)
-    edit = Load(exports.read, exports.warnings, replace=choice["replace"], fills_gaps=choice["fill_gaps"])
-    run_change(cli, name, lambda _: edit, choice, progress)
+    edit = Load(
+        exports.read,
+        exports.warnings,
+        replace=choice["replace"],
+        fills_gaps=choice["fill_gaps"],
+        interval_ms=interval_ms,
+    )
+
+    def details() -> Answer:
+        intervals = [
+            {
+                "kind": "unknown" if ms is None else "sampled" if ms else "on_change",
+                "interval_s": ms / 1000 if ms else None,
+                "keys": count,
+            }
+            for ms, count in edit.intervals.most_common()
+        ]
+        return {"invalid": exports.invalid, "intervals": intervals}
+
+    run_change(cli, name, lambda _: edit, choice, progress, details)
+
+
+def _interval_ms(text: str | None) -> int | None:
+    """0 stands for `changes`."""
+    if text is None or text == "changes":
+        return None if text is None else 0
+    with suppress(ValueError):
+        if 0.001 <= (interval_s := duration(text)) <= INTERVAL_S_MAX:
+            return round(interval_s * 1000)
+    raise click.UsageError("--interval must be `changes`, or a duration between 1ms and 366d, such as 15m")
 
 
 def _check_usage(choice: Mapping[str, Any]) -> None:
@@ -205,15 +255,19 @@ def run_change(
     edit_for: Callable[[Journal], Edit],
     choice: Mapping[str, Any],
     progress: ThrottledProgress,
+    details: Callable[[], Answer] = dict,
 ) -> None:
-    """Preview or commit a change, and print its effect. `choice` has the parameters `note` and `yes`."""
+    """Preview or commit a change, and print its effect. `choice` has the parameters `note` and `yes`.
+
+    `details` returns further fields of the response.
+    """
     from headworks.cli.topics.history_views import change_view
     from headworks.historian.loads.running import change_history
     from headworks.history.changes.editor import ChangeOrder
 
     order = ChangeOrder(note=choice["note"], description=_given_options(), is_confirmed=choice["yes"])
     view = partial(change_view, zone=history_zone(cli).rules)
-    response = change_history(cli.client(), name, edit_for, order, progress)
+    response = change_history(cli.client(), name, edit_for, order, progress) | details()
     cli.show(response, view)
     if response["has_effect"] and not choice["yes"]:
         cli.message("nothing was changed; add --yes to apply this")

@@ -8,6 +8,7 @@ from datetime import tzinfo
 
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
+from headworks.foundation.durations import duration_text
 from headworks.foundation.sizes import pluralize
 from headworks.operations.times import clock
 
@@ -58,6 +59,10 @@ def _description(change: Answer) -> str:
 def change_view(response: Answer, display: Display, zone: tzinfo) -> list[str]:
     """`hw.history-change/1`."""
     notes = [f"the history already has {response['skipped']:,} of the rows"] if response["skipped"] else []
+    if invalid := response.get("invalid"):
+        notes.append(f"invalid readings: {pluralize(invalid, 'row')} with an outage marker or bad quality")
+    if intervals := response.get("intervals"):
+        notes.append(f"interval: {', '.join(map(_interval, intervals[:KEYS_MAX]))}")
     notes += [f"warning: {warning}" for warning in response["warnings"]]
     if not response["has_effect"]:
         return ["nothing to change", *notes]
@@ -74,6 +79,11 @@ def change_view(response: Answer, display: Display, zone: tzinfo) -> list[str]:
     return lines
 
 
+def _interval(entry: Answer) -> str:
+    names = {"unknown": "unknown", "on_change": "on change"}
+    return f"{names.get(entry['kind']) or duration_text(entry['interval_s'])} for {pluralize(entry['keys'], 'key')}"
+
+
 def _summary(response: Answer) -> str:
     removed, added = (pluralize(response[name], "row") for name in ("removed", "added"))
     if response["removed"] and response["added"]:
@@ -84,6 +94,8 @@ def _summary(response: Answer) -> str:
         verb, past, subject = "add", "added", added
     elif response["filled_gaps"]:
         verb, past, subject = "close", "closed", pluralize(response["filled_gaps"], "gap")
+    elif response["action"] == "load" and not response["rewritten_files"]:
+        verb, past, subject = "record", "recorded", "the interval of the readings"
     else:
         verb, past, subject = "convert", "converted", pluralize(response["rewritten_files"], "file")
     return f"{past} {subject}" if response["done"] else f"would {verb} {subject}"

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from datetime import tzinfo
+from datetime import datetime, timedelta, tzinfo
 from functools import reduce
 from typing import IO
 
@@ -22,16 +23,18 @@ from headworks.historian.loads.shapes import ExportOptions, ExportShape, Frame
 from headworks.historian.loads.times import TimeParser
 from headworks.historian.loads.values import FieldReader, NumberFormat
 from headworks.history.changes.workspace import SQL_TIME
-from headworks.history.files.parquet_columns import TIME
+from headworks.history.files.file_names import DAY_MS
+from headworks.history.files.parquet_columns import TIME, with_invalid
 from headworks.history.files.row_groups import is_within
 from headworks.model.signals.device_values import example
+from headworks.model.signals.validity import BAD_PATTERN, QUALITY
 from headworks.tabular.repeated_hour import RepeatedTime, RowOrder, resolve_repeated
 
 REPEATED_ROWS_MAX = 500_000  # they wait in memory for the end of the file
 
 
 class Exports:
-    """`zone` is that of times without an offset. Reading adds to `warnings`."""
+    """`zone` is that of times without an offset. Reading adds to `warnings`, and counts the `invalid` rows."""
 
     def __init__(
         self, files: Sequence[IO[bytes]], options: ExportOptions, zone: tzinfo, progress: Callable[[str], object]
@@ -39,7 +42,7 @@ class Exports:
         self._files, self._options, self._zone, self._progress = files, options, zone, progress
         self._rules = _parsed_rules(options.csv.fields)
         self.warnings = list[str]()
-        self._rows = self._readings = 0
+        self._rows = self._readings = self.invalid = 0
 
     def read(self, stored: pa.Schema) -> Iterator[pa.Table]:
         """`stored` has the columns of the history. Raises Refused."""
@@ -77,6 +80,7 @@ class Exports:
                 yield from export.readings(table)
             yield from export.finish()
         self._readings += export.count
+        self.invalid += export.invalid
         self.warnings += [f"{name}: {warning}" for warning in (cells.warning, *export.warnings()) if warning]
 
 
@@ -114,6 +118,8 @@ class _Export:
             raise Refused(f"{example(min(names))} has the type INT96, which may be UTC or local time", hint=hint)
         self._times = TimeParser(time_rule.zone or zone, time_rule.pattern)
         self._named = [rule for name, rule in rules.items() if name not in ("key", "time", "*")]
+        if options.signal_column and self._shape.quality:  # the column is no field
+            self._named = [rule for rule in self._named if rule.path[0] != self._shape.quality.name]
         self._default = rules.get("*") or (None if self._named else FieldRule("*", ()))
         self._stored = {field.name.casefold(): field.type for field in stored}
         self._numbers = NumberFormat(options.csv.decimal, cells.delimiter)
@@ -121,7 +127,7 @@ class _Export:
         self._field_names = set[str]()
         self._order, self._last_ms = RowOrder(), pa.array([], pa.int64())
         self._repeated, self._repeated_cells = list[RepeatedTime](), list[pa.Table]()
-        self.count = self._skipped_rows = 0
+        self.count = self.invalid = self._skipped_rows = 0
 
     def readings(self, cells: pa.Table) -> Iterator[pa.Table]:
         if not len(cells := self._shape.selected(cells)):
@@ -163,6 +169,8 @@ class _Export:
                 hint = f"{error.hint}; otherwise add --repeated-hour first, second or skip"
                 raise Refused(error.message, hint=hint) from error
             yield from self._tables(pa.concat_tables(self._repeated_cells), pa.array(times_ms, pa.int64()))
+        if self._shape.quality:
+            self._shape.quality.check()
         for name in (*(rule.path[0] for rule in self._named), *self._options.csv.strings):
             if self._readers and name not in self._readers and name != self._options.csv.key_column:
                 hint = f"the fields are {', '.join(self._readers)[:500]}"
@@ -173,10 +181,17 @@ class _Export:
             yield f"ignored {', '.join(map(example, skipped[:5]))}" + (" and more" if skipped[5:] else "")
         if self._skipped_rows:
             yield f"skipped {pluralize(self._skipped_rows, 'row')} of the repeated hour"
+        yield self._shape.warning
+        yield self._shape.quality.warning if self._shape.quality else ""
+        for reader in (reader for readers in self._readers.values() for reader in readers if reader.marker_in_text):
+            marker = reader.marker_in_text.strip()
+            yield f"`{marker}` is stored as text in {example(reader.rule.name)}; for an outage, add `--null {marker}`"
         if not self.count:
             yield "it has no readings that match the options"
 
     def _tables(self, cells: pa.Table, times_ms: pa.Array) -> Iterator[pa.Table]:
+        if self._options.stamp_offset_ms:
+            times_ms = _earlier(times_ms, self._options.stamp_offset_ms, self._times.zone)
         is_wanted = is_within(pa.table({"time": times_ms}), self._options.period).combine_chunks()
         if is_wanted.false_count:
             cells, times_ms = cells.filter(is_wanted), times_ms.filter(is_wanted)
@@ -188,17 +203,35 @@ class _Export:
             yield from self._typed(frame)
 
     def _typed(self, frame: Frame) -> Iterator[pa.Table]:
-        """A row without any value is no reading."""
-        fields = {
-            reader.rule.name: reader.read(values)
-            for name, values in frame.cells.items()
-            for reader in self._readers_of(name)
-        }
-        if fields:
-            has_value = reduce(pc.or_, (values.is_valid() for values in fields.values()))
-            rows = pa.table({"key": frame.keys, "time": frame.times_ms.cast(TIME), **fields})
-            self.count += has_value.true_count
-            yield rows.filter(has_value) if has_value.false_count else rows
+        """A row without any value is no reading, unless it is invalid."""
+        readers = [(reader, cells) for name, cells in frame.cells.items() for reader in self._readers_of(name)]
+        if not readers:
+            return
+        fields, invalid = dict[str, pa.Array](), dict[str, pa.Array]()
+        is_bad = is_erased = pa.repeat(False, len(frame.keys))
+        if frame.qualities is not None:
+            is_bad = is_erased = pc.equal(frame.qualities, "bad")
+        for reader, cells in (item for item in readers if item[0].rule.name.lower() == QUALITY):
+            fields[reader.rule.name] = ratings = reader.read(cells)
+            if is_bad.true_count and ratings.type == pa.string():  # the row says itself that its values are invalid
+                is_erased = pc.and_not(is_bad, pc.match_substring_regex(ratings, BAD_PATTERN).fill_null(False))
+        has_rating = bool(fields)
+        for reader, cells in (item for item in readers if item[0].rule.name.lower() != QUALITY):
+            kept = pc.if_else(is_erased, None, cells) if is_erased.true_count else cells
+            fields[reader.rule.name] = values = reader.read(kept)
+            invalid[reader.rule.name] = pc.or_(is_erased, reader.invalid(kept, values))
+        fields = {reader.rule.name: fields[reader.rule.name] for reader, _ in readers}  # in the order of the file
+        is_invalid = reduce(pc.or_, invalid.values(), is_bad)
+        is_reading = reduce(pc.or_, (values.is_valid() for values in fields.values()), is_invalid)
+        if frame.qualities is not None and not has_rating:
+            is_uncertain = pc.equal(frame.qualities, "uncertain")
+            fields |= {QUALITY: pc.if_else(is_uncertain, frame.qualities, None)} if is_uncertain.true_count else {}
+        if any(marks.true_count for marks in invalid.values()):
+            fields["headers"] = _marked_headers(fields.get("headers", pa.nulls(len(frame.keys))), invalid)
+        rows = pa.table({"key": frame.keys, "time": frame.times_ms.cast(TIME), **fields})
+        self.count += is_reading.true_count
+        self.invalid += is_invalid.true_count
+        yield rows.filter(is_reading) if is_reading.false_count else rows
 
     def _readers_of(self, name: str) -> list[FieldReader]:
         if name not in self._readers:
@@ -217,3 +250,27 @@ class _Export:
             raise Refused(f"it has two fields called {example(rule.name)}", hint=hint)
         self._field_names.add(folded)
         return FieldReader(rule, self._options.csv, self._numbers, self._stored.get(folded), self._times.zone)
+
+
+def _marked_headers(headers: pa.Array, invalid: Mapping[str, pa.Array]) -> pa.Array:
+    """Add the invalid fields of each row. Only a Parquet file, such as one of an archive, has headers of its own."""
+    marked = defaultdict[int, list[str]](list)
+    for name, marks in invalid.items():
+        for row in pc.indices_nonzero(marks).to_pylist():
+            marked[row].append(name)
+    try:
+        return pa.array(with_invalid(headers.to_pylist(), marked), pa.string())
+    except (ValueError, TypeError, AttributeError) as error:
+        raise Refused("its column `headers` does not have JSON objects", hint="rename it with --field") from error
+
+
+def _earlier(times_ms: pa.Array, offset_ms: int, zone: tzinfo) -> pa.Array:
+    """Whole days follow the local clock."""
+    if offset_ms % DAY_MS:
+        return pc.subtract(times_ms, offset_ms)
+    encoded, offset = times_ms.dictionary_encode(), timedelta(milliseconds=offset_ms)
+    try:
+        moments = [datetime.fromtimestamp(time_ms / 1000, zone) - offset for time_ms in encoded.dictionary.to_pylist()]
+    except (ValueError, OverflowError) as error:
+        raise Refused("a time is out of range") from error
+    return pa.array([round(moment.timestamp() * 1000) for moment in moments], pa.int64()).take(encoded.indices)

@@ -16,8 +16,10 @@ import pyarrow.compute as pc
 
 from headworks.connector_api.fields import FieldRule
 from headworks.errors import Refused
+from headworks.historian.loads.quality import QualityColumn, means_good
 from headworks.history.changes.columns import COLUMNS_MAX
 from headworks.model.signals.device_values import example
+from headworks.model.signals.validity import QUALITY
 from headworks.tabular.layout import CsvOptions
 
 VALUE = "value"  # the field of a signal whose name is only a key
@@ -27,7 +29,7 @@ _WILDCARDS = {"{key}": "(?P<key>.+)", "{field}": "(?P<field>.+)", "*": ".*?"}
 
 
 class ExportOptions(NamedTuple):
-    """The options of `hw topic load`. `period` is in milliseconds."""
+    """The options of `hw topic load`. `period` is in milliseconds. Times are moved back by `stamp_offset_ms`."""
 
     csv: CsvOptions = CsvOptions()
     key: str | None = None
@@ -37,14 +39,18 @@ class ExportOptions(NamedTuple):
     only: tuple[str, ...] = ()
     repeated_hour: str | None = None
     period: range = range(-(2**63), 2**63)
+    quality_column: str | None = None
+    good: tuple[str, ...] = ()
+    stamp_offset_ms: int = 0
 
 
 class Frame(NamedTuple):
-    """Arrays of equal length."""
+    """Arrays of equal length. `qualities` has the `Quality` of each row, if the file rates them."""
 
     keys: pa.Array
     times_ms: pa.Array
     cells: dict[str, pa.Array]
+    qualities: pa.Array | None = None
 
 
 class ExportShape:
@@ -59,6 +65,11 @@ class ExportShape:
         for name, _, value in (text.partition("=") for text in options.only):
             self._filters[self._existing(name)].append(value)
         used = {*self.time_columns, self._key_column, *self._filters, "__index_level_0__"}
+        self.quality = self._find_quality(rules.get(QUALITY))
+        self.warning = ""
+        is_rating_only = options.signal_column or (options.signals and (options.quality_column or options.good))
+        if self.quality and is_rating_only:
+            used.add(self.quality.name)
         self._others = [name for name in names if name not in used]
         self.skipped = set[str]()
         self._value_column = ""
@@ -99,6 +110,21 @@ class ExportShape:
             raise Refused("the key of its readings is unknown", hint=hint)
         return self._existing(column) if column else ""
 
+    def _find_quality(self, rule: FieldRule | None) -> QualityColumn | None:
+        """`--only quality=Good` declares the good quality, because dropping the other rows would hide an outage."""
+        options = self._options
+        taken = {*self.time_columns, self._key_column, options.signal_column, options.value_column}
+        selecting = [name for name, values in self._filters.items() if all(map(means_good, values))]
+        titled = [name for name in self._names if name.lower() == QUALITY]
+        defined = [rule.path[0]] if rule and rule.path[0] in self._names else []
+        inferred = (name for name in (*defined, *selecting, *titled) if name not in taken)
+        name = self._existing(options.quality_column) if options.quality_column else next(inferred, None)
+        if name is None:
+            if options.good:
+                raise Refused("its quality column is unknown", hint=f"name it with --quality-column; {self._listing}")
+            return None
+        return QualityColumn(name, [*options.good, *(self._filters.pop(name) if name in selecting else ())])
+
     def _find_value(self) -> str:
         if self._options.value_column:
             return self._existing(self._options.value_column)
@@ -110,7 +136,10 @@ class ExportShape:
     def selected(self, cells: pa.Table) -> pa.Table:
         """Without blank rows, and those that `--only` excludes."""
         for name, values in self._filters.items():
-            cells = cells.filter(pc.is_in(_texts(cells[name]), pa.array(values)))
+            is_selected = pc.is_in(_texts(cells[name]), pa.array(values))
+            if is_selected.false_count and self.quality and name == self.quality.name:
+                self.warning = f"--only drops rows by {example(name)}, which hides outages; use --good instead"
+            cells = cells.filter(is_selected)
         is_blank = pa.repeat(True, len(cells))
         for column in cells.columns:
             is_empty = pc.equal(_texts(column), "") if column.type == pa.string() else column.is_null()
@@ -133,7 +162,7 @@ class ExportShape:
         keys = _texts(cells[self._key_column]) if self._key_column else pa.repeat(self._options.key or "", len(cells))
         if self._key_column and pc.equal(keys, "").true_count:
             raise Refused(f"a row has no value in the key column {example(self._key_column)}")
-        frame = Frame(keys, times_ms, {})
+        frame = Frame(keys, times_ms, {}, self.quality.rate(_texts(cells[self.quality.name])) if self.quality else None)
         return self._by_signal(cells, frame) if self._options.signal_column else self._by_title(cells, frame)
 
     def _split(self, signal: str) -> tuple[str | None, str | None]:
@@ -165,6 +194,7 @@ class ExportShape:
                 pa.concat_arrays([rows.keys if key is None else pa.repeat(key, len(cells)) for key in keys]),
                 pa.concat_arrays([rows.times_ms] * len(keys)),
                 {field: pa.concat_arrays([by_key[key][field] for key in keys]) for field in by_key[keys[0]]},
+                None if rows.qualities is None else pa.concat_arrays([rows.qualities] * len(keys)),
             )
 
     def _by_signal(self, cells: pa.Table, rows: Frame) -> Iterator[Frame]:
@@ -178,7 +208,10 @@ class ExportShape:
         numbers, values = encoded.indices.take(signals.indices), cells[self._value_column].combine_chunks()
         for number, field in enumerate(encoded.dictionary.to_pylist()):
             is_own = pc.equal(numbers, number)
-            yield Frame(rows.keys.filter(is_own), rows.times_ms.filter(is_own), {field: values.filter(is_own)})
+            qualities = None if rows.qualities is None else rows.qualities.filter(is_own)
+            yield Frame(
+                rows.keys.filter(is_own), rows.times_ms.filter(is_own), {field: values.filter(is_own)}, qualities
+            )
 
 
 def _compiled(pattern: str) -> re.Pattern[str]:

@@ -22,12 +22,14 @@ from headworks.historian.loads.cells import cast_at_once
 from headworks.history.files.parquet_columns import arrow_type_of, storage_type
 from headworks.model.records.field_types import FLOAT64, TEXT
 from headworks.model.signals.device_values import PLACEHOLDERS, example
+from headworks.model.signals.validity import OUTAGE_MARKERS, QUALITY
 from headworks.stage.transforms.field_values import Converter
 from headworks.tabular.columns import IDENTIFIER, MISSING, notation_hint, possible_numbers
 from headworks.tabular.layout import CsvOptions
 
 SAMPLE_CELLS = 2000
 _MISSING = MISSING | PLACEHOLDERS
+_UNAVAILABLE = "unavailable"  # other markers, such as `unknown`, may be states
 _BOOLEANS = {"true": True, "false": False}
 _USUAL_MISSING = pa.array(sorted({"NaN", *_MISSING, *map(str.upper, _MISSING)}))
 
@@ -80,7 +82,10 @@ class FieldReader:
     ) -> None:
         self.rule, self._numbers = rule, numbers
         self._markers = (*options.nulls, *rule.nulls)
+        self._is_quality = rule.name.lower() == QUALITY  # `Bad` is one of its values
         self._missing = _MISSING | {marker.lower() for marker in self._markers}
+        self._missing |= set() if self._is_quality else OUTAGE_MARKERS
+        self.marker_in_text = ""  # an example
         self._converter = Converter(rule, zone, self._refuse)
         self._kind = ""
         if rule.type == TEXT or rule.path[0] in options.strings or (not rule.type and stored == pa.string()):
@@ -94,6 +99,19 @@ class FieldReader:
     def is_text(self) -> bool:
         """Whether its cells say nothing about the decimal separator."""
         return self._kind == "text"
+
+    def invalid(self, cells: pa.Array, values: pa.Array) -> pa.Array:
+        """Whether each cell is a marker, given the result of `read`. R's `NA` and a binary NaN only mean "empty"."""
+        if self.is_text and values.type == pa.string() and not self._is_quality and not self.marker_in_text:
+            texts = values.unique()[:SAMPLE_CELLS].drop_null().to_pylist()
+            self.marker_in_text = next((text for text in texts if text.strip().lower() == _UNAVAILABLE), "")
+        if self._is_quality or values.null_count == cells.null_count:
+            return pa.repeat(False, len(cells))
+        is_nulled = pc.and_(values.is_null(), pc.invert(cells.is_null(nan_is_null=True)))
+        if cells.type != pa.string():
+            return is_nulled
+        blanks = pa.array({"", "NA", "na"}.difference(filter(None, self._markers)), pa.string())
+        return pc.and_not(is_nulled, pc.is_in(pc.utf8_trim_whitespace(cells), blanks))
 
     def read(self, cells: pa.Array) -> pa.Array:
         """Raises Refused."""

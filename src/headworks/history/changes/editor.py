@@ -152,6 +152,7 @@ class HistoryEditor:
             if isinstance(edit, Undo) and earlier.number == edit.number:
                 earlier.undone_by = correction.number
         journal.corrections.append(correction)
+        journal.timings = workspace.timings
         retyped_days = workspace.stored_days(edit.period) if edit.changes_types else []
         journal.changed = with_days(
             journal.changed, {*workspace.removed.counts, *workspace.added.counts, *retyped_days}
@@ -186,7 +187,7 @@ def _outcome(workspace: Workspace, edit: Edit, order: ChangeOrder) -> ChangeOutc
     )
     outdated = outdated_files(workspace)
     has_effect = bool(periods or columns.retyped or workspace.filled or (edit.changes_types and outdated))
-    has_effect |= isinstance(edit, Undo)
+    has_effect |= isinstance(edit, Undo) or workspace.timings != workspace.snapshot.journal.timings
     warnings = [f"column `{name}` has mixed types; give it one with --retype" for name in sorted(columns.mixed)]
     effects = column_effects(columns, removed, added)
     if edit.action == "load" and (unmatched := unmatched_fields(columns, effects)):

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
-from typing import NamedTuple, Protocol
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, NamedTuple, Protocol
 
 import pyarrow as pa
 
@@ -15,6 +16,7 @@ from headworks.history.changes.reconciling import RANK, Reconciler, describe_cel
 from headworks.history.changes.workspace import ROW, SQL_TIME, Workspace
 from headworks.history.database import expression, identifier
 from headworks.history.files.journal import Action
+from headworks.history.files.loaded_timings import LoadedPeriod, periods_by_key, with_periods
 from headworks.history.files.parquet_columns import PRECISION_MAX, arrow_type_of
 from headworks.history.files.row_groups import ANY_KEY
 from headworks.model.cluster.origin import NODE_SQL
@@ -108,6 +110,7 @@ class Update(_SelectingEdit):
         assigned = {workspace.columns.find(name).name: text for name, text in self._assignments.items()}
         moves = "key" in assigned or "time" in assigned
         reconciler = Reconciler(workspace, replace=self._replace)
+        moved_rows = list[tuple[Any, ...]]()
         for _ in self._selection.days(workspace):
             values = {identifier(name): _value(workspace, name, text) for name, text in assigned.items()}
             replaced = ", ".join(f"{value} as {column}" for column, value in values.items())
@@ -127,9 +130,40 @@ class Update(_SelectingEdit):
             if "key" in assigned and database.first("select 1 from updated where coalesce(key, '') = ''"):
                 raise Refused("the new key is null or empty", hint="select the rows to rename with --key or --where")
             reconciler.receive(database.tables(f"select * exclude ({ROW}) from updated"))
+            if workspace.timings:
+                moved_rows += database.rows(
+                    "select stored.key, new.key, epoch_ms(min(stored.time)), epoch_ms(max(stored.time)), "
+                    f"epoch_ms(min(new.time)), epoch_ms(max(new.time)) from updated new join stored using ({ROW}) "
+                    "group by all"
+                )
         reconciler.finish()
+        _carry_timings(workspace, map(_Move._make, moved_rows))
         if moved := reconciler.period:
             self.period = range(min(self.period.start, moved.start), max(self.period.stop, moved.stop))
+
+
+class _Move(NamedTuple):
+    """The rows of one key and day, with their first and last times before and after an update."""
+
+    old_key: str
+    new_key: str
+    old_first_ms: int
+    old_last_ms: int
+    new_first_ms: int
+    new_last_ms: int
+
+
+def _carry_timings(workspace: Workspace, moves: Iterable[_Move]) -> None:
+    """Loaded rows keep their interval under a new key or time. The old period stays, for an undo."""
+    stored, carried = periods_by_key(workspace.timings), defaultdict[str, list[LoadedPeriod]](list)
+    for move in moves:
+        for period in stored.get(move.old_key, ()):
+            if period.start_ms <= move.old_last_ms and move.old_first_ms < period.end_ms:
+                covered_ms = move.old_last_ms + period.interval_ms if period.interval_ms else period.end_ms
+                start_ms = max(period.start_ms, move.old_first_ms) + move.new_first_ms - move.old_first_ms
+                end_ms = min(period.end_ms, covered_ms) + move.new_last_ms - move.old_last_ms
+                carried[move.new_key].append(LoadedPeriod(start_ms, max(end_ms, start_ms + 1), period.interval_ms))
+    workspace.timings = with_periods(workspace.timings, carried)
 
 
 def _check_finite(workspace: Workspace, name: str) -> None:

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
 import pyarrow as pa
 
 from headworks.history.changes.reconciling import Reconciler
+from headworks.history.changes.timings import loaded_periods
 from headworks.history.changes.workspace import SQL_TIME, Workspace
 from headworks.history.coverage import describe_gaps
 from headworks.history.files.journal import Action
+from headworks.history.files.loaded_timings import with_periods
 
 _FILLABLE = ("missed", "skipped", "unarchived", "missing_files", "omitted")
 
 
 class Load:
-    """`read` gets the history's schema, and returns tables with `key`, `time` and any fields. It adds to `warnings`."""
+    """`read` gets the history's schema, and returns tables with `key`, `time` and any fields. It adds to `warnings`.
+
+    `interval_ms` overrides the inferred interval. `intervals` counts the keys by their interval, or None if unknown.
+    """
 
     action: Action = "load"
     changes_types = False
@@ -27,9 +33,11 @@ class Load:
         *,
         replace: bool = False,
         fills_gaps: bool = False,
+        interval_ms: int | None = None,
     ) -> None:
         self._read, self._warnings, self._replace = read, warnings, replace
-        self._fills_gaps = fills_gaps
+        self._fills_gaps, self._interval_ms = fills_gaps, interval_ms
+        self.intervals = Counter[int | None]()
         self.period = SQL_TIME
 
     def compute(self, workspace: Workspace) -> None:
@@ -37,6 +45,9 @@ class Load:
         reconciler = Reconciler(workspace, replace=self._replace)
         reconciler.receive(self._read(workspace.columns.before))
         reconciler.finish()
+        periods = loaded_periods(reconciler.incoming, workspace.scratch, self._interval_ms)
+        workspace.timings = with_periods(workspace.timings, periods)
+        self.intervals = Counter(own[0].interval_ms if own else None for own in periods.values())
         workspace.warnings += self._warnings
         self.period = period = reconciler.period
         gaps = [gap for gap in workspace.snapshot.gaps(period) if gap.cause in _FILLABLE]

@@ -2,6 +2,9 @@
 
 Values that the history has are skipped, missing fields are filled in, and different values are a conflict. Live
 records may share a key and time, so a value counts as present if any of them has it.
+
+An invalid reading is a null that `INVALID_HEADER` lists. It is added to the stored row's header, and erases a stored
+value only with `replace`.
 """
 
 from __future__ import annotations
@@ -20,12 +23,14 @@ from headworks.history.files.day_files import by_key_and_time
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.row_groups import ANY_KEY
 from headworks.model.signals.device_values import example
+from headworks.model.signals.validity import INVALID_HEADER
 
 RANK_COLUMN = "headworks.rank"  # optional; numbers the records that already shared a key and time, which stay separate
 RANK = identifier(RANK_COLUMN)
 AHEAD_MS_MAX = DAY_MS
 PRUNING_KEYS_MAX = 50
 _FIRST = identifier("headworks.first")  # the first stored row with the same key and time
+_MARKS = f"contains(headers, '{INVALID_HEADER}')"
 SAME_INSTANT = "new.key is not distinct from stored.key and new.time = stored.time"
 
 
@@ -34,7 +39,7 @@ class Reconciler:
 
     def __init__(self, workspace: Workspace, *, replace: bool) -> None:
         self._workspace, self._database, self._replace = workspace, workspace.database, replace
-        self._incoming = workspace.new_spool()
+        self.incoming = workspace.new_spool()
         self._names = set[str]()  # of the received columns, folded
         self.period = range(0)
 
@@ -44,7 +49,7 @@ class Reconciler:
             self._extend_period(rows["time"].cast(pa.int64()))
             self._workspace.columns.admit(rows.select([name for name in rows.column_names if name != RANK_COLUMN]))
             self._names.update(map(str.casefold, rows.column_names))
-            self._incoming.add_by_day(rows)
+            self.incoming.add_by_day(rows)
 
     def _extend_period(self, times_ms: pa.ChunkedArray) -> None:
         if times_ms.null_count:
@@ -66,14 +71,14 @@ class Reconciler:
         """Compute the rows to remove and to add. Raises Refused for a conflict."""
         workspace = self._workspace
         stored_days = set(workspace.stored_days(self.period))
-        for day in workspace.each("comparing", self._incoming.counts):
+        for day in workspace.each("comparing", self.incoming.counts):
             if day in stored_days or not self._add_if_unique(day):
                 self._reconcile(day)
 
     def _add_if_unique(self, day: int) -> bool:
         """The fast path for a new day, which needs no database."""
         workspace, last = self._workspace, list[pa.Table]()
-        for rows in by_key_and_time(workspace.spooled(self._incoming, day, workspace.columns.after), workspace.scratch):
+        for rows in by_key_and_time(workspace.spooled(self.incoming, day, workspace.columns.after), workspace.scratch):
             continued = pa.concat_tables([*last, rows])
             keys, times = continued["key"].fill_null(""), continued["time"]
             if pc.any(pc.and_(pc.equal(times[1:], times[:-1]), pc.equal(keys[1:], keys[:-1]))).as_py():
@@ -89,26 +94,35 @@ class Reconciler:
         schema = pa.schema(field for field in workspace.columns.after if field.name.casefold() in self._names)
         fields = reading_fields(schema)
         ranked = schema.append(pa.field(RANK_COLUMN, pa.int64()))
-        database.fill("received", ranked, workspace.spooled(self._incoming, day, ranked))
+        database.fill("received", ranked, workspace.spooled(self.incoming, day, ranked))
         self._unite_received(schema.names[2:], fields)
         workspace.read_day(day, workspace.columns.after, self.period, self._key_prefixes())
         matches = "".join(
             f", bool_or(new.{identifier(name)} = stored.{identifier(name)}) as {_match(name)}" for name in fields
         )
+        has_marks = "headers" in schema.names and bool(database.first(f"select 1 from received where {_MARKS}"))
+        if has_marks:
+            matches += f", {self._are_marks_stored(fields)} as {_match('headers')}"
         values = "".join(f", first(new.{column}) as {column}" for column in map(identifier, schema.names[2:]))
         database.execute(
             f"create or replace table compared as select new.key, new.time{values}, {RANK}, min({ROW}) as {_FIRST}"
             f"{matches} from received new left join stored on {SAME_INSTANT} group by new.key, new.time, {RANK}"
         )
-        has_news = " or ".join(map(_is_news, fields)) or "false"
+        has_news = " or ".join(map(_is_news, [*fields, "headers"] if has_marks else fields)) or "false"
         workspace.skipped += database.first(
             f"select count(*) from compared new where {_FIRST} >= 0 and not ({has_news})"
         )[0]
         if database.first(f"select 1 from compared new where {_FIRST} >= 0 and ({has_news})"):
-            self._update_stored(fields)
+            self._update_stored(fields, has_marks=has_marks)
         columns = ", ".join(map(identifier, schema.names))
         is_new = f"{_FIRST} is null or ({RANK} > 1 and ({has_news}))"
         workspace.add(database.tables(f"select {columns} from compared new where {is_new} order by {RANK}"))
+
+    def _are_marks_stored(self, fields: list[str]) -> str:
+        """An aggregate: whether the stored rows already have the invalid readings of a new one."""
+        are_listed = f"bool_or(list_has_all({_invalid_in('stored.headers')}, {_invalid_in('new.headers')}))"
+        erased = (f"({_is_marked(name)} and stored.{identifier(name)} is not null)" for name in fields if self._replace)
+        return f"({are_listed} and not bool_or({' or '.join(erased) or 'false'}))"
 
     def _key_prefixes(self) -> tuple[str, ...]:
         (keys,) = self._database.first(
@@ -129,10 +143,13 @@ class Reconciler:
                 hint = "check the key and the time zone; times are stored in milliseconds"
                 cell = describe_cell(name, *found[:2])
                 raise Refused(f"the new rows have both {found[2][:40]} and {found[3][:40]} as {cell}", hint=hint)
-        values = "".join(f", min({column}) as {column}" for column in map(identifier, columns))
+        united = {name: f"min({identifier(name)})" for name in columns}
+        if "headers" in united:
+            united["headers"] = _with_invalid("min(headers)", f"flatten(list({_invalid_in('headers')}))")
+        values = "".join(f", {value} as {identifier(name)}" for name, value in united.items())
         database.execute(f"create or replace table received as select key, time{values}, {RANK} {groups}")
 
-    def _update_stored(self, fields: list[str]) -> None:
+    def _update_stored(self, fields: list[str], *, has_marks: bool) -> None:
         """A new value goes to the first stored row, and any others with the same key and time lose theirs."""
         pairs = f"from compared new join stored on {SAME_INSTANT}"
         values, tests = [], []
@@ -141,8 +158,13 @@ class Reconciler:
             if not self._replace:
                 self._refuse_conflict(name, pairs)
             new_value = f"case when {ROW} = {_FIRST} then new.{column} end"
-            values.append(f"case when {_is_news(name)} then {new_value} else stored.{column} end as {column}")
-            tests.append(f"({_is_news(name)} and ({ROW} = {_FIRST} or stored.{column} is not null))")
+            changes = f"({_is_news(name)} or {_is_marked(name)})" if has_marks and self._replace else _is_news(name)
+            values.append(f"case when {changes} then {new_value} else stored.{column} end as {column}")
+            tests.append(f"(({_is_news(name)} and {ROW} = {_FIRST}) or ({changes} and stored.{column} is not null))")
+        if has_marks:
+            marked = _with_invalid("stored.headers", f"{_invalid_in('stored.headers')} || {_invalid_in('new.headers')}")
+            values.append(f"case when {ROW} = {_FIRST} then {marked} else stored.headers end as headers")
+            tests.append(f"({_is_news('headers')} and {ROW} = {_FIRST})")
         changed = f"{pairs} where coalesce({RANK}, 1) = 1 and ({' or '.join(tests)}) order by {ROW}"
         self._workspace.remove(f"select stored.* {changed}")
         self._workspace.add(
@@ -169,6 +191,24 @@ def _match(name: str) -> str:
 
 def _is_news(name: str) -> str:
     return f"(new.{identifier(name)} is not null and {_match(name)} is not true)"
+
+
+def _invalid_in(headers: str) -> str:
+    """The list of the fields that a `headers` column marks as invalid."""
+    listed = f"try(json_extract_string({headers}, '$.\"{INVALID_HEADER}\"')::json::varchar[])"
+    return f"coalesce(case when contains({headers}, '{INVALID_HEADER}') then {listed} end, [])"
+
+
+def _with_invalid(headers: str, fields: str) -> str:
+    header = f"json_object('{INVALID_HEADER}', to_json(list_sort(list_distinct({fields})))::varchar)"
+    merged = f"json_merge_patch(coalesce({headers}, '{{}}'), {header})::varchar"
+    return f"case when len({fields}) > 0 then {merged} else {headers} end"
+
+
+def _is_marked(name: str) -> str:
+    """Whether a new row has an invalid reading of this field."""
+    marks, literal = f"[lower(field) for field in {_invalid_in('new.headers')}]", name.lower().replace("'", "''")
+    return f"(new.{identifier(name)} is null and list_contains({marks}, '{literal}'))"
 
 
 def describe_cell(name: str, key: str | None, time_text: str) -> str:

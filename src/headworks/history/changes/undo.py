@@ -21,6 +21,7 @@ from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.file_index import unreadable
 from headworks.history.files.file_names import DAY_MS, day_of, day_period
 from headworks.history.files.journal import Action, Correction, Journal, undo_directory
+from headworks.history.files.loaded_timings import without_period
 from headworks.history.files.parquet_columns import TIME, arrow_type_of
 from headworks.history.files.row_groups import within
 from headworks.history.files.storage import DirectoryStorage
@@ -102,6 +103,10 @@ class Undo:
             )
         if missing:
             workspace.warnings.append(f"the undo omits {pluralize(missing, 'row')} of expired days")
+        if correction.action == "load" and correction.added > correction.removed:
+            keys = {key for rows in workspace.removed for key in rows["key"].unique().to_pylist()}
+            loaded = range(correction.start_ms, correction.end_ms)
+            workspace.timings = without_period(workspace.timings, keys, loaded)
         for altered, _ in retyped_days(workspace):
             if workspace.database.first(f"select 1 {altered}"):
                 raise Refused("later readings do not fit the former type", hint="convert them with --retype instead")

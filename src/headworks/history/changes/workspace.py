@@ -44,6 +44,7 @@ class Workspace:
         self.sorted_days = set[int]()
         self.skipped = 0
         self.filled = list[tuple[int, int]]()  # see `Correction`
+        self.timings = snapshot.journal.timings  # as the change leaves them
         self.warnings = list[str]()
         self._removed_ids = self.new_spool()  # by the serial number of their group
         self._serials = defaultdict[StoredFile, dict[int, int]](dict)  # by the group's number in the file

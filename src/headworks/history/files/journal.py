@@ -18,6 +18,7 @@ from headworks.errors import Corrupt
 from headworks.foundation import files
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE
 from headworks.history.files.file_names import DAY_MS, day_of
+from headworks.history.files.loaded_timings import LoadedKeys
 from headworks.history.files.storage import DirectoryStorage, Storage
 
 CORRECTIONS_MAX = 10_000
@@ -48,6 +49,7 @@ class Journal(msgspec.Struct, omit_defaults=True):
     """In the `changed` periods, the archive differs from the topic on purpose. Of these, `corrected` have lost rows.
 
     `columns` is an Arrow schema. It overrides that of each writer's files up to the number in `columns_until`.
+    `timings` has the intervals of the loaded keys.
     """
 
     corrections: list[Correction] = []
@@ -55,6 +57,7 @@ class Journal(msgspec.Struct, omit_defaults=True):
     corrected: Periods = []
     columns: bytes = b""
     columns_until: dict[str, int] = {}
+    timings: list[LoadedKeys] = []
 
     @property
     def next_number(self) -> int:

@@ -133,7 +133,7 @@ class Columns:
         for row, names in _null_readings(records, arrays):
             marked[row] += names
         if marked:
-            arrays["headers"] = _array(_with_invalid(decoded.column("headers"), marked), TEXT)
+            arrays["headers"] = _array(with_invalid(decoded.column("headers"), marked), TEXT)
             self._columns["headers"] = ColumnState(TEXT)
         schema = self.schema
         return pa.Table.from_arrays([arrays[name] for name in schema.names], schema=schema)
@@ -192,7 +192,7 @@ def _null_readings(records: Sequence[Record], arrays: dict[str, pa.Array]) -> It
                 yield row, names
 
 
-def _with_invalid(headers: list[str | None], marked: dict[int, list[str]]) -> list[str | None]:
+def with_invalid(headers: list[str | None], marked: dict[int, list[str]]) -> list[str | None]:
     """Without this header, an outage marker that became null could not be told from a missing field."""
     for row, names in marked.items():
         known = msgspec.json.decode(headers[row] or "{}")

@@ -11,7 +11,7 @@ import json
 import shutil
 import tempfile
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, tzinfo
 from math import inf
 from typing import IO, Any
@@ -24,6 +24,7 @@ from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
 from headworks.model.records.field_types import TEXT
 from headworks.model.signals.device_values import parse_time, parse_zone
+from headworks.model.signals.validity import INVALID_HEADER, invalid_fields, invalid_header
 from headworks.model.specs import DEFAULT_RETENTION_S, TopicSpec
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.listener import Reporter
@@ -79,6 +80,10 @@ class CsvTable:
         self._columns = [
             (index, column) for index, column in enumerate(columns) if self.layout.names[index] or not column.is_empty
         ]
+        self._nulls = set(options.nulls)
+        self._field_names = {name: [rule.name for rule in rules if rule.path[0] == name] for name in names}
+        if not (self._interpreter and self._interpreter.is_fixed):
+            self._field_names = {name: fields or [name] for name, fields in self._field_names.items()}
         self._repeated_times = dict[int, int]()  # by line
         paths = {rule.name: names.index(rule.path[0]) for rule in rules}
         for rule in (rule for rule in rules if rule.name == "time" and (rule.zone or zone).utcoffset(None) is None):
@@ -92,10 +97,10 @@ class CsvTable:
         now_ms = near_ms = time.time_ns() // 1_000_000
         for line, cells in self.layout.rows(self._text):
             key = None if self._key_index is None else cells[self._key_index].strip().encode()
-            value = encode_exact({column.name: column.convert(cells[index]) for index, column in self._columns})
+            fields = {column.name: column.convert(cells[index]) for index, column in self._columns}
             if key == b"":
                 raise Refused(f"the key column is empty on line {line}")
-            record = Record(key, value)
+            record = Record(key, encode_exact(fields))
             if self._interpreter:
                 near_ms = self._repeated_times.get(line, near_ms)
                 try:
@@ -105,7 +110,29 @@ class CsvTable:
                 near_ms = record.timestamp_ms
             if len(record.value or b"") + len(record.key or b"") > RECORD_BYTES_MAX:
                 raise Refused(f"the record on line {line} is larger than {RECORD_BYTES_MAX:,} bytes")
-            yield line, record
+            yield line, self._with_invalid(record, cells, fields) if None in fields.values() else record
+
+    def _with_invalid(self, record: Record, cells: Sequence[str], fields: Mapping[str, Any]) -> Record:
+        """List the fields whose marker has become null, so that it ends their previous value."""
+        nulled = (
+            column.name
+            for index, column in self._columns
+            if fields[column.name] is None and self._is_marker(cells[index].strip())
+        )
+        if not (names := [field for name in nulled for field in self._field_names[name]]):
+            return record
+        names += [
+            name
+            for header, value in record.headers
+            if header == INVALID_HEADER
+            for name in invalid_fields(value or b"")
+        ]
+        others = (header for header in record.headers if header[0] != INVALID_HEADER)
+        return record._replace(headers=(*others, (INVALID_HEADER, invalid_header(names).encode())))
+
+    def _is_marker(self, text: str) -> bool:
+        """Of the cells that become null, R's `NA` only means "empty"."""
+        return bool(text) and (text in self._nulls or text.lower() != "na")
 
 
 def _repeated_times(rows: Iterable[tuple[int, str | None, str]], zone: tzinfo, pattern: str) -> dict[int, int]:
@@ -170,6 +197,7 @@ def import_csv(
         shutil.copyfileobj(source, copy)
         try:
             table, readers, total = CsvTable(copy, options, _string_fields(spec), zone), ReadRecords(), 0
+            invalid = 0
             retention_s = (spec.retention_s if spec else DEFAULT_RETENTION_S) or inf
             for line, row in table:
                 if fault := readers.usable(completed(row), spec)[1]:
@@ -178,6 +206,7 @@ def import_csv(
                     hint = "the record could be deleted at once; import past readings with `hw topic load`"
                     raise Refused(f"the time on line {line} is beyond the retention of {name}", hint=hint)
                 total += 1
+                invalid += any(header == INVALID_HEADER for header, _ in row.headers)
         except Refused as error:
             hint = "; ".join(filter(None, ["nothing was written", error.hint]))
             raise Refused(
@@ -189,6 +218,10 @@ def import_csv(
             report(escape_controls(warning), "yellow")
         if table.layout.title_rows:
             report(f"skipped {pluralize(table.layout.title_rows, 'title row')} above the header")
+        if invalid:
+            report(
+                f"{pluralize(invalid, 'record')} with a marker in place of a value, which counts as an invalid reading"
+            )
         producer, written = cluster.producer(), 0
         try:
             for batch in _batches(completed(row) for _, row in table):

@@ -1,0 +1,62 @@
+"""Rates the rows of an export by its quality column."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pyarrow as pa
+
+from headworks.errors import Refused
+from headworks.model.signals.device_values import NUMERIC, example
+from headworks.model.signals.validity import Quality, is_outage_marker, quality_named
+
+CODES_MAX = 5  # in a message
+
+
+def means_good(text: str) -> bool:
+    """Whether `--only COLUMN=TEXT` selects by quality."""
+    return text.lower().startswith("good")
+
+
+class QualityColumn:
+    """`good` has the only valid qualities, if they are declared. An empty cell is no rating, and so is valid."""
+
+    def __init__(self, name: str, good: Sequence[str]) -> None:
+        self.name, self._good = name, set(map(_code, good))
+        self._seen = set[str]()  # a few of the numeric codes, or with `good`, of the other qualities
+        self._has_good = False
+
+    def rate(self, texts: pa.Array) -> pa.Array:
+        """The `Quality` of each cell."""
+        encoded = texts.dictionary_encode()
+        return pa.array(map(self._quality, encoded.dictionary.to_pylist()), pa.string()).take(encoded.indices)
+
+    def _quality(self, text: str) -> Quality:
+        if not text:
+            return "good"
+        if _code(text) in self._good:
+            self._has_good = True
+            return "uncertain" if quality_named(text) == "uncertain" else "good"
+        if len(self._seen) < CODES_MAX and (self._good or NUMERIC.fullmatch(text)):
+            self._seen.add(text)
+        return "bad" if self._good or is_outage_marker(text) else quality_named(text)
+
+    def check(self) -> None:
+        """Refuse a misspelt quality, which would make every row invalid. A file may well have only known bad ones."""
+        unknown = sorted(text for text in self._seen if quality_named(text) != "bad")
+        if self._good and unknown and not self._has_good:
+            hint = f"{example(self.name)} has {', '.join(map(example, unknown))}; upper and lower case differ"
+            raise Refused("no reading matches the good qualities", hint=hint)
+
+    @property
+    def warning(self) -> str:
+        """Empty unless codes may have been misjudged."""
+        if self._good or len(self._seen) < 2:
+            return ""
+        codes = ", ".join(sorted(self._seen))
+        return f"the codes in {example(self.name)} ({codes}) all count as good; name the good ones with --good"
+
+
+def _code(text: str) -> str:
+    """pandas writes 192.0 if the column has an empty cell."""
+    return text.strip().removesuffix(".0")
