@@ -235,8 +235,20 @@ def follow_assignment(draft: Draft, release: Release, arrived: Iterable[str], un
     put_trials(draft, release, trials)
 
 
-def for_moved_services(abandoned: Release | None, restored: Release) -> dict[str, Trial]:
-    """Trials of a restored release for the services that came to this node untested. They never ran that one here."""
-    moved = (name for name, trial in trials_of(abandoned).items() if not trial.fallback)
-    units = ((name, restored.spec.units.get(name)) for name in moved)
-    return {name: Trial(only_alerts=True) for name, unit in units if unit and smoke_of(unit) and unit.instance_names()}
+def with_moved_services(state: State, deployment: Deployment, restored: Release) -> Release:
+    """Adapt the trials of a release that a cluster restores to the services that this node now gets of it.
+
+    Example: `ems` was untested in release 2 on node A, and has moved to node B since. B has no verdict on it for that
+    release, and tests it. A drops its trial.
+    """
+    has_run_here = restored.number in (deployment.earlier or ())
+    stored = release_of(state, restored.app, restored.number) if has_run_here else None
+    known = {name for name, unit in stored.spec.units.items() if unit.instance_names()} if stored else set()
+    current = trials_of(release_of(state, restored.app, deployment.current))
+    known -= {name for name, trial in current.items() if not trial.fallback}  # they came unverified
+    trials = {
+        name: trials_of(restored).get(name, Trial(only_alerts=True))
+        for name, unit in restored.spec.units.items()
+        if smoke_of(unit) and unit.instance_names() and (name in trials_of(restored) or name not in known)
+    }
+    return replace(restored, trials=trials or msgspec.UNSET)

@@ -75,6 +75,8 @@ def requested(draft: Draft, event: UpgradeRequested, now: Now) -> None:
         return
     put_request(draft, request)
     if (release := event.release or release_of(draft, app, event.number)) is not None:
+        if event.is_back and request.by == BY:
+            release = trials.with_moved_services(draft, deployment, release)
         release = msgspec.structs.replace(release, outcome="", reason="", ended_at=None, warning=msgspec.UNSET)
         put_release(draft, msgspec.structs.replace(release, request=request.id, restored=msgspec.UNSET))
     if event.rejects_current:
@@ -128,10 +130,7 @@ def _reset_trials(draft: Draft, app: str, rollout: Rollout) -> None:
         return
     kept = trials_of(release) if rollout.is_back else {}
     overruled = {name: Trial(only_alerts=True) for name, trial in kept.items() if trial.failure}
-    request = draft.requests.get(rollout.request)
-    is_cluster_rollback = rollout.is_back and request is not None and request.by == BY
-    moved = trials.for_moved_services(release_of(draft, app, rollout.new), release) if is_cluster_rollback else {}
-    trials.put_trials(draft, release, {**moved, **kept, **overruled})
+    trials.put_trials(draft, release, {**kept, **overruled})
 
 
 def _queue(draft: Draft, deployment: Deployment, event: UpgradeRequested, now: Now) -> None:

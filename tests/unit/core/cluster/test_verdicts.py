@@ -35,9 +35,10 @@ from headworks.model.releases.releases import Trial
 from headworks.model.specs import Ready, UnitSpec
 from headworks.model.state import Now, Request
 from support.release_clock import Clock
-from support.releases import SMOKE, release, service
+from support.releases import SMOKE, deploy, release, service
 
 EMS: dict[str, Here] = {"ems": None}
+BOTH: dict[str, Here] = {"ems": None, "web": None}
 RELEASES = {n: ClusterRelease(f"1.{n}", "", "a", {"ems": PlacedUnit(node=NodeChoice())}) for n in (1, 2)}
 SHOP = ClusterApp(2, "r2", taken="r2", ended=(Ended("r1", 1, 1, 0.0), Ended("r2", 2, 2, 0.0)))
 
@@ -150,16 +151,30 @@ def node_without_ems(**more: Any) -> Clock:
 )
 def test_an_arriving_service_is_tested_unless_it_is_verified(marks: Any, on_failure: str, expected: Any) -> None:
     node = node_without_ems(on_failure=on_failure)
-    assert assign(node, AppAssignment(2, {"ems": None, "web": None}, **marks)) == expected
+    assert assign(node, AppAssignment(2, BOTH, **marks)) == expected
     assert assign(node, AppAssignment(2, EMS)) == expected
     assert assign(node, AppAssignment(2, {"web": None})) == {}
 
 
-def test_a_service_that_has_moved_untested_is_also_tested_in_the_restored_release() -> None:
+@pytest.mark.parametrize("mark", ["came_untested", "came_verified"])
+def test_a_service_that_has_moved_is_tested_in_the_restored_release(mark: str) -> None:
     node = node_without_ems()
-    assign(node, AppAssignment(2, EMS, came_untested=("ems",)))
-    node.tell(e.ReleasePrepared(release(1, units())))
-    assert assign(node, AppAssignment(1, EMS, "r2.back", is_back=True)) == {"shop/ems": Trial(only_alerts=True)}
+    assign(node, AppAssignment(2, EMS, **{mark: ("ems",)}))
+    node.tell(e.ReleasePrepared(restricted(release(1, units()), {"web": None})))
+    assert assign(node, AppAssignment(1, BOTH, "r2.back", is_back=True)) == {"shop/ems": Trial(only_alerts=True)}
+
+
+@pytest.mark.parametrize(
+    ("mark", "assigned", "expected"),
+    [("came_verified", BOTH, {}), ("came_untested", BOTH, {"shop/ems": Trial()}), ("came_untested", {"web": None}, {})],
+)
+def test_a_restored_release_keeps_the_verdicts_of_services_that_stay(mark: str, assigned: Any, expected: Any) -> None:
+    node = node_without_ems()
+    assign(node, AppAssignment(2, BOTH, **{mark: ("ems",)}))
+    node.tell(deploy(release(3, [service("ems", 1, ready=Ready("spawned")), units()[1]])))
+    node.run(30)
+    assert node.current == 3
+    assert assign(node, AppAssignment(2, assigned, "r3.back", is_back=True)) == expected
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,9 @@ from headworks.core.releases.release_history import essential, local_history
 from headworks.core.releases.upgrades import OUTAGES_MAX
 from headworks.core.releases.verdicts import Verdict, restored_release, untested_units, verdict
 from headworks.model import events as e
-from headworks.model.specs import Probe, Ready, UnitSpec
+from headworks.model.cluster.assignments import BY
+from headworks.model.releases.releases import Trial
+from headworks.model.specs import Probe, Ready, Restart, UnitSpec
 from headworks.model.state import Exit, Request, Run
 from headworks.model.supervision.proxy import RunRoute, ServiceProxy
 from support.release_clock import Clock
@@ -216,3 +218,70 @@ def test_only_the_third_crash_after_a_long_run_fails_the_release(crashes: int, c
         shop.tell(e.RunEnded(run.id, Exit(code=1), 5.0))
     shop.run(60)
     assert (shop.current, shop.is_upgrading, shop.verdict(current)) == (current, False, Verdict.VERIFIED)
+
+
+@pytest.mark.parametrize("rule", [Restart("never"), Restart(burst=1, on_limit="fail")])
+def test_a_crash_without_a_restart_fails_the_release_at_once(rule: Restart) -> None:
+    shop = Shop(ems())
+    shop.tell(deploy(release(2, [replace(ems(healthy_for_s=10.0), restart=rule)])))
+    shop.run(5)
+    shop.tell(e.RunEnded(shop.state.instances["shop/ems"].run.id, Exit(code=1), 5.0))
+    assert shop.verdict(2) is Verdict.REJECTED
+
+
+def test_a_release_is_untested_while_it_is_deployed_or_any_service_is() -> None:
+    web = service("web", 2, smoke=SMOKE, ready=Ready("spawned"), healthy_for_s=10.0)
+    shop = Shop(service("cache", 1, ready=Ready("spawned")), ems(), web)
+    shop.ask("stop")
+    shop.tell(deploy(release(2, [service("cache", 1, ready=Ready("spawned")), ems(), web])))
+
+    def verdicts(number: int) -> list[Verdict]:
+        units = ("", "shop/ems", "shop/web")
+        return [verdict(shop.state, shop.state.releases[f"shop/{number}"], unit) for unit in units]
+
+    assert (verdicts(1), verdicts(2)) == ([Verdict.VERIFIED] * 3, [Verdict.UNTESTED] * 3)
+    shop.run(60)
+    assert verdicts(2) == [Verdict.UNTESTED, Verdict.UNTESTED, Verdict.VERIFIED]
+    assert verdict(shop.state, shop.state.releases["shop/2"]) is Verdict.UNTESTED
+    assert not any("passed the smoke tests" in text for text in shop.texts)  # web passed within its wave
+
+
+def test_an_unchanged_verified_service_needs_no_test() -> None:
+    shop = Shop(ems())
+    shop.ask("stop")
+    shop.deploy(2, ems(), content="files of 1.1")
+    assert shop.verdict(2) is Verdict.VERIFIED
+
+
+@pytest.mark.parametrize("has_result", [False, True])
+def test_a_first_run_that_is_stopped_early_verifies_nothing(has_result: bool) -> None:
+    shop = stopped(ems(healthy_for_s=100.0 if has_result else 1.0, ready=Ready("spawned" if has_result else "notify")))
+    shop.ask("start")
+    shop.ask("stop")
+    shop.run(5000)
+    assert (shop.verdict(2), shop.faults()) == (Verdict.UNTESTED, [])
+    assert shop.state.releases["shop/2"].trials == {"shop/ems": Trial(fallback=1)}
+
+
+@pytest.mark.parametrize(("content", "faults"), [("files of 1.2", ["first-run:shop/ems"]), ("", [])])
+def test_a_release_that_has_failed_is_no_fallback(content: str, faults: list[str]) -> None:
+    shop = stopped(ems(), "1.2", "1.3")
+    shop.ask("start")
+    shop.tell(return_to(2))
+    shop.run(30)
+    shop.ask("stop")
+    shop.deploy(3, ems(), content=content)
+    assert shop.faults() == faults
+    shop.ask("start")
+    assert (shop.current, shop.faults()) == (3, ["first-run:shop/ems"])
+
+
+def test_a_late_failure_cannot_pause_a_cluster() -> None:
+    shop = Shop(ems())
+    shop.wrong = ("1.2",)
+    shop.ask("stop")
+    event = deploy(release(2, [ems(on_failure="pause")]))
+    shop.tell(replace(event, request=replace(event.request, by=BY)))
+    shop.run(30)
+    shop.ask("start")
+    assert (shop.current, shop.is_upgrading, shop.faults()) == (2, False, ["first-run:shop/ems"])
