@@ -82,3 +82,18 @@ services:
         (here.root / "may-start").touch()
         here.up()
         here.hw("upgrade", "shop", "2", "--wait").good()
+
+
+@pytest.mark.slow
+def test_an_untested_release_is_tested_after_a_restore() -> None:
+    with site() as here, site() as restored:
+        here.up()
+        deploy(here, "1", "exit 0")
+        deploy(here, "2", "exit 1")
+        here.hw("backup", backup := str(here.root / "backup.tar")).good()
+        here.hw("down").good()
+        restored.hw("restore", backup).good()
+        restored.hw("up", "-d", "--wait").good()
+        assert "1 service not tested yet" in restored.hw("status").out
+        restored.hw("start", "shop/ems")
+        wait_for(lambda: "shop 2 failed and was rolled back to 1" in restored.hw("alert", "ls", "--json").out)
