@@ -58,7 +58,11 @@ def plan_lines(planned: Plan, display: Display, replicas: list[Answer] | None = 
             return True
         return any(str(setting).endswith(f".{why}") for why in printed.intersection(reasons.get(setting.subject, ())))
 
-    settings = [setting for setting in _all_settings(planned, replicas) if setting.risk or not is_in_table(setting)]
+    settings = [
+        setting
+        for setting in _all_settings(planned, replicas)
+        if setting.risk or setting.warning or not is_in_table(setting)
+    ]
     return [*steps, *setting_lines(settings, display)]
 
 
@@ -79,7 +83,7 @@ def settings_in(entries: Sequence[Any]) -> list[SettingChange]:
 def setting_lines(settings: Sequence[SettingChange], display: Display) -> list[str]:
     """One line for each setting. Risks come last, where they cannot scroll out of view."""
     shown = [setting for setting in settings if display.wide or not setting.from_recipe]
-    lines = [f"  {setting}" for setting in shown if not (setting.risk or setting.effects)]
+    lines = [f"  {setting}" for setting in shown if not (setting.risk or setting.warning or setting.effects)]
     if omitted := len(settings) - len(shown):
         lines.append(f"  and {pluralize(omitted, 'setting')} of new units with `use:`; show them with `-o wide`")
     lines = ["", display.paint("SETTINGS", "dim"), *lines] if lines else []
@@ -87,6 +91,9 @@ def setting_lines(settings: Sequence[SettingChange], display: Display) -> list[s
         lines += ["", display.paint("CHANGED BEHAVIOUR", "yellow")]
         for setting in versions:
             lines += [f"  {setting}", *(f"    {effect}" for effect in setting.effects or ())]
+    if rewriting := [setting for setting in shown if setting.warning and not setting.risk]:
+        lines += ["", display.paint("FINISHED PERIODS CHANGE", "yellow")]
+        lines += [line for setting in rewriting for line in (f"  {setting}", f"    {setting.warning}")]
     for risk, label in RISK_LABELS.items():
         if risky := [f"! {setting} ({setting.warning})" for setting in shown if setting.risk == risk]:
             lines += ["", *(display.paint(line, "red") for line in (label, *risky))]
@@ -119,6 +126,8 @@ def _step_lines(planned: Plan, display: Display, replicas: list[Answer] | None =
     counted = [f"{pluralize(unchanged, 'unit')} unchanged"] if unchanged else []
     if replicas:
         return [*replica_lines(replicas), *(_step_lines(planned, display) if rows else counted)]
+    if not rows and planned.changed and any(setting.warning and not setting.risk for setting in planned.settings):
+        return ["no unit changes, but past results of reports do"]
     if not rows:
         return ["only platform settings change" if planned.changed else ", ".join(["nothing to change", *counted])]
     return [*columns(["STEP", "UNIT", "REASON"], rows, display), *counted]

@@ -349,6 +349,7 @@ class Loading:
         declared = Declared(
             app.name, "", "service", location, rest, Service.defaults(), invalid, "UTC", context, edition=edition
         )
+        zone = time_zone(declared, settings.zone, "zone")
         if isinstance(settings, Platform):
             if settings.platform is None and "platform" not in invalid:
                 self.report.add(app.tree.location, "the platform has no name", "add a line such as `platform: plant-7`")
@@ -362,7 +363,7 @@ class Loading:
             self.outbound = build_outbound(declared, settings.outbound, self.checks)
             self.console = build_console(declared, settings.console)
             self.shifts = build_shifts(declared, settings.shifts)
-            self.reports = build_reports(declared, settings.reports)
+            self.reports = build_reports(msgspec.structs.replace(declared, zone=zone), settings.reports)
             self.dashboards = build_dashboards(declared, settings.dashboards, self.reports)
             self.streams = build_streams(declared, settings.engines.streams, self.checks)
             self.store = build_store(declared, settings.engines.store, self.checks)
@@ -376,7 +377,6 @@ class Loading:
             self.topics[topic.name] = topic
         if self.checks.home is not None and not external:
             check_partitions(declared, settings.topics, self.checks.home)
-        zone = time_zone(declared, settings.zone, "zone")
         inherited = self.calendars.get(MAIN, NamedCalendars())
         self.calendars[app.name] = build_calendars(declared, settings.calendars, settings.blackouts, inherited)
         return settings, zone

@@ -27,8 +27,8 @@ class SettingChange(Struct, frozen=True):
     """One changed setting of a unit, topic or volume (`subject`), or of the platform.
 
     The values are redacted, so they may be equal; null means unset. `risk` marks a change that endangers data or
-    removes protection, and `warning` explains it. `from_recipe` marks the details of a new unit with `use:`.
-    Only the `version` of a file has `effects`.
+    removes protection, and `warning` explains it. A `warning` without a risk concerns finished periods of a report.
+    `from_recipe` marks the details of a new unit with `use:`. Only the `version` of a file has `effects`.
     """
 
     key: str

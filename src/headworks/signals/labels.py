@@ -6,13 +6,15 @@ Selectors are those of units: see `model/label_selectors.py`.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from functools import lru_cache
-from itertools import islice
+from functools import lru_cache, reduce
+from itertools import islice, pairwise
 from typing import Any, NamedTuple
 
 import msgspec
 
+from headworks.connector_api.lists.dates import ALWAYS, FROM, UNTIL, period_of
 from headworks.connector_api.lists.device_lists import Row, further, pack, unpack
 from headworks.connector_api.lists.node_lists import sample_stages
 from headworks.connector_api.registry import SOURCES, parse_with_placeholders
@@ -28,6 +30,13 @@ _KEY_COLUMN = "="  # no selector can name it
 _decode_object = msgspec.json.Decoder(dict[str, Any]).decode
 
 
+class DatedLabels(NamedTuple):
+    """A list has a key with these labels during a period, in milliseconds."""
+
+    period: range
+    labels: Labels
+
+
 class TopicLabels(NamedTuple):
     """The origins of a topic's labels: those of `listed` devices by key, and the names of label `fields`."""
 
@@ -35,6 +44,7 @@ class TopicLabels(NamedTuple):
     fields: tuple[str, ...] = ()
     topics: tuple[str, ...] = ()  # the topic and those that it is derived from, nearest first
     per_node: bool = False  # a key identifies a device only together with the origin of the record
+    dated: Mapping[str, Sequence[DatedLabels]] = {}  # all rows of the keys that have dates; `listed` has the current
 
     def of(self, key: str, record_fields: Mapping[str, Any]) -> Labels:
         """The labels of a record. A list takes precedence over a field."""
@@ -57,6 +67,7 @@ def topic_labels(units: Iterable[UnitSpec], topics: Iterable[TopicSpec], topic: 
     lineage = [topic]
     listed = dict[str, Labels]()
     fields = list[str]()
+    dated, undated = defaultdict[str, list[DatedLabels]](list), list[Mapping[str, Labels]]()
     for name in lineage:  # which grows meanwhile
         fields += declared[name].device_labels if name in declared else ()
         for stage in writers.get(name, ()):
@@ -67,12 +78,37 @@ def topic_labels(units: Iterable[UnitSpec], topics: Iterable[TopicSpec], topic: 
                     else _list_labels(stage.source, stage.devices, stage.tags)
                 )
                 fields += own.fields
+                own_dated = dated_labels(stage.dated_rows, are_tags=not stage.devices)
+                for key, rows in own_dated.items():
+                    dated[key] += rows
+                undated.append(
+                    {key: own.listed[key] for key in own.listed.keys() - own_dated} if own_dated else own.listed
+                )
                 for key, labels in own.listed.items():
                     listed[key] = labels | listed[key] if key in listed else labels
             elif is_topic(source := _topic_in(stage.source)) and source not in lineage:
                 lineage.append(source)
     per_node = any(declared[name].per_node for name in lineage if name in declared)
-    return TopicLabels(listed, tuple(dict.fromkeys(fields)), tuple(lineage), per_node)
+    for key, rows in dated.items():  # it may have moved to another stage
+        rows += [DatedLabels(ALWAYS, others[key]) for others in undated if key in others]
+    return TopicLabels(listed, tuple(dict.fromkeys(fields)), tuple(lineage), per_node, dict(dated))
+
+
+@lru_cache(maxsize=32)
+def dated_labels(packed: str, *, are_tags: bool = False) -> Mapping[str, Sequence[DatedLabels]]:
+    """The periods of each key in the `dated_rows` of a spec."""
+    dated, by_device = defaultdict[str, list[DatedLabels]](list), defaultdict[str, list[DatedLabels]](list)
+    for row in unpack(packed):
+        entry = DatedLabels(period_of(row), _labels_in(row, further(row, ("name", FROM, UNTIL))))
+        dated[row["name"]].append(entry)
+        if are_tags and row.get("device"):
+            by_device[row["device"]].append(entry)
+    for device in by_device.keys() - dated:
+        edges = sorted({edge for period, _ in by_device[device] for edge in (period.start, period.stop)})
+        for start_ms, end_ms in pairwise(edges):
+            if valid := [labels for period, labels in by_device[device] if start_ms in period]:
+                dated[device].append(DatedLabels(range(start_ms, end_ms), reduce(_agreed, valid)))
+    return dict(dated)
 
 
 class RecordSelector:
@@ -152,9 +188,12 @@ def _tag_labels(rows: Sequence[Row], settings: set[str]) -> dict[str, Labels]:
     for row in rows:
         labels = tags[row["name"]] = _labels_in(row, further(row, settings))
         if device := row.get("device"):
-            so_far = devices.get(device, labels)
-            devices[device] = {name: value for name, value in so_far.items() if labels.get(name) == value}
+            devices[device] = _agreed(devices.get(device, labels), labels)
     return devices | tags
+
+
+def _agreed(first: Labels, second: Labels) -> Labels:
+    return {name: value for name, value in first.items() if second.get(name) == value}
 
 
 def _labels_in(fields: Mapping[str, Any], names: Iterable[str]) -> Labels:

@@ -34,6 +34,7 @@ reports:
     hold: 2d
     measures: {kwh: {increase: kwh, unit: kWh}}
     to: "smtp://127.0.0.1:%d?to=a@example.org,b@example.org"
+  used: {topic: readings, keys: "utility*", measures: {kwh: {sum: used}}}
   chatter: {topic: logs, hold: forever, measures: {lines: {count: key}}}
 tasks:
   monthly: {command: [hw, report, energy, --last, month, --send], trigger: {cron: 0 7 1 * *}}
@@ -101,6 +102,19 @@ def test_every_outlet_has_the_same_cells(plant):
     assert [tuple(row[3:5]) for row in rows] == expected
     queried = here.hw("query", "select kwh, coverage from reports.energy", *RANGE, "--json").good().json
     assert [tuple(row.values()) for row in queried["rows"]] == expected and "2 of 3 rows" in queried["warnings"][0]
+
+
+def test_a_load_keeps_outages_and_records_its_interval(plant):
+    here, _ = plant
+    rows = [("06:00", "10,192"), ("12:00", "999,0"), ("18:00", "I/O Timeout,192"), ("00:00", "20,192")]
+    lines = (f"2026-01-0{5 + (at == '00:00')} {at},{cells}\n" for at, cells in rows)
+    (here.folder / "utility.csv").write_text("".join(["time,used,status\n", *lines]))
+    options = "--key", "utility", "--field", "used=used", "--quality-column", "status", "--good", "192"
+    totals = "--interval", "6h", "--stamped", "end"
+    shown = here.hw("topic", "load", "readings", "utility.csv", *options, *totals, "--yes").good().out
+    assert "invalid readings: 2 rows" in shown and "interval: 6h for 1 key" in shown
+    (row,) = here.hw("report", "used", "--from", "2026-01-05", "--until", "2026-01-06", "--json").good().json["rows"]
+    assert (row["kwh"], row["coverage"], row["notes"]) == (30, 0.5, "")
 
 
 def test_a_task_mails_the_month_before_its_scheduled_time(plant):

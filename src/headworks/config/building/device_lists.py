@@ -13,6 +13,7 @@ from headworks.config.building.list_files import Rows, report
 from headworks.config.building.node_lists import AssignedRows, check_variables, read_assigned
 from headworks.config.schema.stages import Stage
 from headworks.connector_api.declaration import Connector
+from headworks.connector_api.lists.dates import FROM, UNTIL
 from headworks.connector_api.lists.device_lists import DEVICES_MAX, UNIT_CHARS_MAX, Row, further, pack
 from headworks.connector_api.lists.findings import Finding, Findings
 from headworks.connector_api.lists.formats import HostsFormat, check_other_columns
@@ -34,6 +35,7 @@ class Lists(NamedTuple):
     fields: Mapping[str, str] = {}
     is_valid: bool = True
     by_node: NodeLists | None = None
+    dated_rows: str = ""
 
 
 def build_units(declared: Declared, settings: Stage, address: Address) -> dict[str, str]:
@@ -80,7 +82,20 @@ def build_lists(declared: Declared, settings: Stage, address: Address, fields: M
     _check_fleet(declared, devices)
     differs = devices.selector or tags.selector or any(row != with_placeholders(row) for row in devices.rows)
     by_node = NodeLists(devices.selector, tags.selector) if differs else None
-    return Lists(packed_devices, packed_tags, definitions, by_node=by_node)
+    dated_rows = "" if by_node else pack(_label_history(source, address, devices, tags))
+    if dated_rows and len(dated_rows) + len(packed_devices) + len(packed_tags) > PACKED_CHARS_MAX:
+        message = f"with their past rows, the lists exceed {PACKED_CHARS_MAX:,} bytes when compressed"
+        declared.refuse(("hosts" if settings.hosts else "tags",), message, "divide them among several stages")
+    return Lists(packed_devices, packed_tags, definitions, by_node=by_node, dated_rows=dated_rows)
+
+
+def _label_history(source: Connector, address: Address, devices: AssignedRows, tags: AssignedRows) -> list[Row]:
+    """The dated rows of the list whose names are keys. See `_list_labels` in `signals/labels.py`."""
+    if not devices.rows:
+        return list(tags.history) if source.tags and source.tags.keeps_other_columns else []
+    if source.driver_plugin(address):  # a column may be a password
+        return [{name: row[name] for name in ("name", FROM, UNTIL)} for row in devices.history]
+    return list(devices.history)
 
 
 def _check_fleet(declared: Declared, devices: AssignedRows) -> None:

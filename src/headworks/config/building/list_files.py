@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Iterator
+from typing import NamedTuple
 from urllib.parse import unquote
 
 from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.reading.regular_files import read_regular_file
 from headworks.connector_api.declaration import choice, file_path, split_path
+from headworks.connector_api.lists import dates
+from headworks.connector_api.lists.dates import ListDates
 from headworks.connector_api.lists.device_lists import Row
 from headworks.connector_api.lists.findings import Finding, Findings
 from headworks.connector_api.lists.formats import ListFormat
 from headworks.connector_api.lookups import LOOKUPS
 from headworks.errors import Refused
+from headworks.model.signals.device_values import parse_zone
 from headworks.model.stage.specs import Address
 
 FILE_BYTES_MAX = 4 << 20
@@ -24,6 +29,13 @@ _OPTIONS = {
 Rows = dict[int, Row]  # by line
 
 
+class ListRows(NamedTuple):
+    """See `ListDates` for the `history`."""
+
+    rows: Rows
+    history: list[Row]
+
+
 def read_rows(
     declared: Declared,
     key: KeyPath,
@@ -32,8 +44,13 @@ def read_rows(
     validate: Callable[[Rows, Findings], Rows],
     *,
     string_column: str = "",
-) -> Rows | None:
-    """The result of `validate`, or None after reporting errors. Raises Refused if the file cannot be opened."""
+    only_current: bool = True,
+) -> ListRows | None:
+    """The result of `validate`, or None after reporting errors. Raises Refused if the file cannot be opened.
+
+    Older versions read `valid_from` and `valid_until` as labels. So they are dates only with the option `dated`, or if
+    the list is invalid otherwise, as it is with several rows for a device.
+    """
     from headworks.connector_api.lists.literal import read_literally
     from headworks.connector_api.lists.reading import read_list
 
@@ -43,9 +60,17 @@ def read_rows(
     path = declared.path(address.place, *key)
     content = _content(path, address.place)
     declared.context.report.list_files.add(path)
-    findings = Findings(address.place, "line" if address.kind == "csv" else "row")
-    if rows := read_list(content, address, list_format, findings):
-        rows = validate(rows, findings)
+
+    def read(*, is_dated: bool) -> tuple[Rows, Findings, ListDates]:
+        now_ms = round(time.time() * 1000) if only_current else None
+        list_dates = ListDates(parse_zone(declared.zone), now_ms, string_column, is_dated)
+        findings = Findings(address.place, "line" if address.kind == "csv" else "row")
+        rows = read_list(content, address, list_format, findings, list_dates)
+        return rows and validate(rows, findings), findings, list_dates
+
+    choice = address.options.get(dates.OPTION)
+    rows, findings, list_dates = read(is_dated=choice == "true")
+    is_undecided = list_dates.has_dates and choice is None
     is_released_address = address.kind == "csv" and address.options.keys() <= _CSV_OPTIONS
     may_be_literal = declared.edition == 1 and is_released_address and list_format.released_synonyms is not None
     is_fatal = any(finding.is_fatal for finding in findings.grouped())
@@ -53,10 +78,21 @@ def read_rows(
         literal_findings = Findings(address.place)
         literal = validate(literal, literal_findings)
         if not literal_findings.has_errors:
+            if is_undecided:
+                _warn_of_dates(literal_findings)
             report(declared, key, [*literal_findings.grouped(), *_version_warnings(literal, rows, findings)])
-            return literal
+            return ListRows(literal, [])
+    if is_undecided and findings.has_errors:
+        rows, findings, list_dates = read(is_dated=True)
+    elif is_undecided:
+        _warn_of_dates(findings)
     report(declared, key, findings.grouped())
-    return None if findings.has_errors else rows
+    return None if findings.has_errors else ListRows(rows, list_dates.history)
+
+
+def _warn_of_dates(findings: Findings) -> None:
+    hint = f"add the option `{dates.OPTION}=true` to the file's address; `{dates.OPTION}=false` confirms this"
+    findings.warn(f"`{'` and `'.join(dates.COLUMNS)}` do not limit when a row applies", hint)
 
 
 def report(declared: Declared, key: KeyPath, findings: Iterable[Finding]) -> None:
@@ -92,7 +128,7 @@ def _file_address(text: str, list_format: ListFormat) -> Address:
     kind, _, rest = text.partition(":")
     if kind not in _OPTIONS:
         raise Refused(f"write `{'xlsx' if '.xlsx' in text.lower() else 'csv'}:{text[:80]}` for a file")
-    declared = {"blanks": ("above", "default"), **list_format.options}
+    declared = {"blanks": ("above", "default"), dates.OPTION: ("true", "false"), **list_format.options}
     if "scale" in list_format.columns:
         declared["unit_numbers"] = ("scale", "divisor", "text")
     try:

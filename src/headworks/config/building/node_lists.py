@@ -8,7 +8,7 @@ from __future__ import annotations
 import glob
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 from urllib.parse import quote
 
@@ -34,10 +34,14 @@ Validate = Callable[[Rows, Findings], Rows]
 
 
 class AssignedRows(NamedTuple):
-    """The rows of all nodes. `selector` is the variable whose value selects some; empty if every node has all."""
+    """The rows of all nodes. `selector` is the variable whose value selects some; empty if every node has all.
+
+    A list that differs between nodes has no `history`, because its labels are read from the records.
+    """
 
     rows: list[Row]
     selector: str = ""
+    history: Sequence[Row] = ()
 
 
 def read_assigned(
@@ -52,8 +56,8 @@ def read_assigned(
         return _read_files(declared, key, text, list_format, validate, selector=variables.pop())
     if options:
         return _read_table(declared, key, address, list_format, validate, column=normal_title(options[OPTION]))
-    rows = read_rows(declared, (key,), text, list_format, validate)
-    return None if rows is None else AssignedRows(list(rows.values()))
+    listed = read_rows(declared, (key,), text, list_format, validate)
+    return None if listed is None else AssignedRows(list(listed.rows.values()), history=listed.history)
 
 
 def _read_table(
@@ -83,9 +87,9 @@ def _read_table(
         return assigned
 
     text += f"{'&' if '?' in text else '?'}map={quote(column)}:{OTHER}"
-    rows = read_rows(declared, (key,), text, list_format, validate_by_node, string_column=column)
+    listed = read_rows(declared, (key,), text, list_format, validate_by_node, string_column=column)
     declared.context.report.node_list_files.add(declared.path(_location(text), key))
-    return None if rows is None else AssignedRows(list(rows.values()), BY_NODE)
+    return None if listed is None else AssignedRows(list(listed.rows.values()), BY_NODE)
 
 
 def _read_files(
@@ -99,10 +103,10 @@ def _read_files(
         def validate_file(rows: Rows, findings: Findings, value: str = value) -> Rows:
             return _assign(rows, findings, validate, selector, value)
 
-        rows = read_rows(declared, (key,), text.replace(selector, quote(value)), list_format, validate_file)
+        listed = read_rows(declared, (key,), text.replace(selector, quote(value)), list_format, validate_file)
         declared.context.report.node_list_files.add(path)
-        assigned += (rows or {}).values()
-        is_valid = is_valid and rows is not None
+        assigned += listed.rows.values() if listed else ()
+        is_valid = is_valid and listed is not None
     return AssignedRows(assigned, selector) if is_valid else None
 
 

@@ -11,7 +11,7 @@ from headworks.config.building.alerts import destination_url
 from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.building.list_files import Rows, read_rows
 from headworks.config.schema.reports import ReportMeasure, ReportSettings
-from headworks.connector_api.lists.device_lists import UNIT_CHARS_MAX, pack
+from headworks.connector_api.lists.device_lists import UNIT_CHARS_MAX, Row, pack
 from headworks.connector_api.lists.findings import Findings
 from headworks.connector_api.lists.formats import ListFormat
 from headworks.errors import Refused
@@ -84,7 +84,7 @@ def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSp
         declared.refuse((*path, "sql"), f"the statement is longer than {SQL_CHARS_MAX:,} characters")
     check_periods(declared, path, settings.per, settings.period, settings.by)
     _check_columns(declared, path, settings)
-    patterns, listed = _keys(declared, path, settings.keys)
+    patterns, listed, dated_rows = _keys(declared, path, settings.keys)
     return ReportSpec(
         name,
         settings.title or name,
@@ -95,6 +95,7 @@ def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSp
         by=tuple(settings.by),
         patterns=patterns,
         listed=listed,
+        dated_rows=dated_rows,
         labels=tuple(settings.labels),
         day_starts_minute=_minute_of_day(declared, (*path, "day_starts"), settings.day_starts) or 0,
         sql=settings.sql,
@@ -180,25 +181,30 @@ def _check_interval(declared: Declared, path: KeyPath, settings: ReportMeasure) 
         declared.refuse((*path, "hold"), "a total is valid for its `interval`", "remove `hold`", key=True)
 
 
-def _keys(declared: Declared, report_path: KeyPath, entries: list[str]) -> tuple[tuple[str, ...], str]:
-    """The glob patterns, and the packed rows of the keys that are listed by name."""
+def _keys(declared: Declared, report_path: KeyPath, entries: list[str]) -> tuple[tuple[str, ...], str, str]:
+    """The glob patterns, the packed rows of the keys that are listed by name, and those with dates."""
     path = (*report_path, "keys")
-    patterns, rows = list[str](), dict[str, dict[str, object]]()
+    patterns, rows = list[str](), dict[str, Row]()
+    history = list[Row]()
     for entry in entries:
-        if re.search(r"(?i)^(csv|xlsx):|\.(csv|xlsx)$", entry):
+        if re.search(r"(?i)^(csv|xlsx):|\.(csv|xlsx)(\?dated=.*)?$", entry):
             try:
-                listed = read_rows(declared, path, entry, _KEY_LIST, _check_unique) or {}
+                listed = read_rows(declared, path, entry, _KEY_LIST, _check_unique, only_current=False)
             except Refused as error:
                 declared.refuse(path, error.message, error.hint)
                 continue
-            rows |= {row["name"]: row for row in listed.values()}
+            if listed:
+                own = {row["name"]: row for row in listed.rows.values()}
+                own |= {row["name"]: {"name": row["name"]} for row in listed.history}  # its labels have dates
+                history = [row for row in history if row["name"] not in own] + listed.history
+                rows |= own
         elif re.search(r"[*?]", entry):
             patterns.append(entry)
         else:
             rows.setdefault(entry, {"name": entry})
     if len(rows) + len(patterns) > LISTED_KEYS_MAX:
         declared.refuse(path, f"too many keys (the limit is {LISTED_KEYS_MAX:,})", "use a glob pattern")
-    return tuple(patterns), pack(list(rows.values()))
+    return tuple(patterns), pack(list(rows.values())), pack(history)
 
 
 def _check_unique(rows: Rows, findings: Findings) -> Rows:

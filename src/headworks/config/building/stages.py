@@ -137,6 +137,7 @@ def _with_fields(declared: Declared, settings: Stage, stage: StageSpec) -> Stage
         devices=lists.devices,
         tags=lists.tags,
         node_lists=lists.by_node,
+        dated_rows=lists.dated_rows,
         units=build_units(declared, settings, address),
         device_interval_s=build_device_interval(declared, settings, address),
     )

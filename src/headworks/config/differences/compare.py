@@ -15,6 +15,7 @@ from headworks.config.behaviour.editions import changed_versions
 from headworks.config.differences.history_risks import with_history_risks
 from headworks.config.differences.masking import masked
 from headworks.config.differences.pipeline_risks import PossibleRenames, with_limit_risks, with_replica_risk
+from headworks.config.differences.report_effects import with_report_effects
 from headworks.config.differences.risks import risk_of, risk_of_removal
 from headworks.config.differences.values import (
     SECTION,
@@ -82,7 +83,8 @@ def changed_settings(
             changes.append(renames.with_risk(removal, unit))
     changes += _resources("topics", _topics(old), _topics(new), redactor)
     changes += _resources("volumes", _volumes(old), _volumes(new), redactor)
-    return with_history_risks(with_limit_risks(changes, new.units), old.units, new.units)
+    changes = with_history_risks(with_limit_risks(changes, new.units), old.units, new.units)
+    return with_report_effects(changes, old, new)
 
 
 def changed_definition(old: Definition | None, new: Definition, redactor: Redactor) -> list[SettingChange]:

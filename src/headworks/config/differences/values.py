@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import math
+import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import cache
 from typing import Any, NamedTuple
@@ -15,7 +16,8 @@ import msgspec
 from msgspec import Struct
 
 from headworks.config.reading.value_parsers import size_text
-from headworks.connector_api.lists.device_lists import unpack
+from headworks.connector_api.lists.dates import FROM, UNTIL, VALID_FROM, VALID_UNTIL
+from headworks.connector_api.lists.device_lists import Row, further, unpack
 from headworks.connector_api.lists.node_lists import rows_by_name
 from headworks.foundation.durations import duration_text
 from headworks.model.cluster.placement import NodeChoice
@@ -35,8 +37,9 @@ _KEYS: dict[str, dict[str, str]] = {
     },
     "StageSpec": {
         "source": "from", "targets": "to", "program": "command", "devices": "hosts", "lookups": "lookup", "rule": "",
+        "dated_rows": "dates",
     },
-    "ReportSpec": {"patterns": "keys", "listed": "keys", "day_starts_minute": "day_starts"},
+    "ReportSpec": {"patterns": "keys", "listed": "keys", "dated_rows": "keys", "day_starts_minute": "day_starts"},
     "StateSpec": {"size_bytes_max": "max_size"},
     "RuleSpec": {"silent_s": "silent_for", "forget_s": "forget_after"},
     "Container": {"shm_bytes": "shm_size", "user": "image.user", "directory": "image.directory"},
@@ -151,6 +154,8 @@ def _configured(field: str, value: Any) -> Any:
             value = {shift.name: times_text((60 * shift.minute,))[0] for shift in value}
         case "ReportSpec.listed":
             value = {row["name"]: {"listed": True, **row, "name": None} for row in unpack(value)}
+        case "ReportSpec.dated_rows" | "StageSpec.dated_rows":
+            value = dict(map(_dated_row, unpack(value)))
         case "UnitSpec.depends_on" | "UnitSpec.follows":
             key = "follow" if field == "UnitSpec.follows" else "condition"
             value = {short(unit): {key: setting} for unit, setting in value.items()}
@@ -163,6 +168,13 @@ def _configured(field: str, value: Any) -> Any:
         case _ if value is not None and field in _FORMATS:
             value = _FORMATS[field](value)
     return value
+
+
+def _dated_row(row: Row) -> tuple[str, Row]:
+    """A row is identified by its name and start."""
+    start, end = (row[name] and re.sub("T00:00:00.*", "", row[name]) for name in (FROM, UNTIL))
+    labels = further(row, ("name", FROM, UNTIL))
+    return row["name"] + (f" (from {start})" if start else ""), {VALID_FROM: start, VALID_UNTIL: end, **labels}
 
 
 def _streams(address: str) -> Any:

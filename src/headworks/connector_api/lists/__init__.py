@@ -9,6 +9,7 @@ titles.py      decides which column holds which setting
 scaling.py     turns factors, divisors and ranges into `scale` and `offset`
 units.py       separates the factor from a unit such as `0.1 V`
 names.py       turns labels into field names
+dates.py       the columns `valid_from` and `valid_until`
 findings.py    collects and groups errors and warnings
 literal.py     the stricter reading whose results `version: 1` preserves
 

@@ -6,6 +6,8 @@ import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from headworks.connector_api.lists.dates import COLUMNS as DATE_COLUMNS
+from headworks.connector_api.lists.dates import ListDates
 from headworks.connector_api.lists.device_lists import TAGS_MAX, Row, plain_cell
 from headworks.connector_api.lists.findings import Finding, Findings
 from headworks.connector_api.lists.formats import ListFormat, ListTable, TagsFormat
@@ -32,10 +34,14 @@ _HOST_WITH_PORT = re.compile(r"([^:]+|\[.+\]):\d+")
 _SKIP_HINT = "correct it, or omit rows with an option such as `skip=7,20-25`"
 
 
-def read_list(content: bytes, address: Address, list_format: ListFormat, findings: Findings) -> dict[int, Row]:
+def read_list(
+    content: bytes, address: Address, list_format: ListFormat, findings: Findings, dates: ListDates | None = None
+) -> dict[int, Row]:
     """The rows by line. Reading continues after an error, to find the others."""
     try:
-        table = _read_table(content, address, list_format, findings)
+        table = _read_table(content, address, list_format, findings, dates)
+        if dates and dates.is_dated:
+            dates.apply(table, list_format)
         if isinstance(list_format, TagsFormat):
             if "scale" in list_format.columns:
                 resolve_scaling(table)
@@ -59,11 +65,15 @@ def single_spaced(name: str) -> str:
     return " ".join(unicodedata.normalize("NFC", name).split())
 
 
-def _read_table(content: bytes, address: Address, list_format: ListFormat, findings: Findings) -> ListTable:
+def _read_table(
+    content: bytes, address: Address, list_format: ListFormat, findings: Findings, dates: ListDates | None
+) -> ListTable:
     vocabulary = Vocabulary(list_format, address.options.get("map", ""))
     sheet = read_sheet(content, address, vocabulary.known, list_format.usual_sheet)
     positions = _positions(sheet.header)
     rows = list(_data_rows(sheet, address.options, findings))
+    date_positions = _date_positions(positions, rows, dates) if dates else {}
+    positions = {title: index for title, index in positions.items() if title not in date_positions}
     columns = {title: [row.cells[index] for row in rows if row.cells[index]] for title, index in positions.items()}
     titles = vocabulary.assign(columns, findings)
     others = [title for title in positions if title not in titles.values()]
@@ -87,6 +97,8 @@ def _read_table(content: bytes, address: Address, list_format: ListFormat, findi
             if not _is_filler(table, list_format, row, cells) and not _has_error_values(table, row.line, cells):
                 _fill_blanks(table, row.line, cells, above)
                 _check_struck(row.cells if list_format.keeps_other_columns else cells.values())
+                if dates and dates.is_dated:
+                    dates.read(row.line, {title: row.cells[index] for title, index in date_positions.items()})
                 table.descriptions[row.line] = {title: row.cells[positions[title]] for title in free_text}
                 table.rows[row.line] = _settings(table, list_format, cells, required)
     if len(table.rows) > TAGS_MAX:
@@ -97,6 +109,15 @@ def _read_table(content: bytes, address: Address, list_format: ListFormat, findi
         unmapped = [title for title in others if columns[title] and title not in vocabulary.mapped]
         _warn_of_ignored(unmapped, list_format, findings)
     return table
+
+
+def _date_positions(positions: Mapping[str, int], rows: Sequence[CsvRow], dates: ListDates) -> dict[str, int]:
+    """The columns that are read as dates."""
+    present = {title: positions[title] for title in DATE_COLUMNS if title in positions}
+    dates.has_dates = any(row.cells[index] for row in rows for index in present.values())
+    if dates.is_dated and not present:
+        raise Refused(f"it has no column `{'` and no `'.join(DATE_COLUMNS)}`", hint="add one, or remove `dated`")
+    return present if dates.is_dated else {}
 
 
 def _warn_of_ignored(titles: Sequence[str], list_format: ListFormat, findings: Findings) -> None:

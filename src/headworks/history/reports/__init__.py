@@ -5,10 +5,11 @@ scanning.py   reads the days of a range, and as many around it as its keys need
 periods.py    the boundaries of shifts, days and months, and the grid of one request
 readings.py   the values of the measures for one day, sorted by key and time
 summaries.py  reduces them to runs of readings, and caches these
-series.py     books the runs of one key, and the time between them, to the cells
+series.py     books the runs of one key, and the time between them, to the cells; `dated_series.py` by list row
 lifetimes.py  how long a reading counts for a measure
 counters.py   turns the runs of a counter into increases, which `counter_series.py` books
+pace.py       the recent pace of a counter
 cells.py      the totals of one group, with their coverage and notes
-grouping.py   selects the keys, and finds their groups; `ledger.py` has the series and totals of all
+ledger.py     the series and totals of all keys, in the groups of `signals/grouping.py`
 table.py      the result
 """

@@ -12,15 +12,15 @@ import pyarrow as pa
 from headworks.foundation.sizes import pluralize
 from headworks.history.database import RowDatabase
 from headworks.history.files.series_keys import record_key
-from headworks.history.reports.grouping import Grouping
 from headworks.history.reports.ledger import Ledger
 from headworks.history.reports.periods import Calendar, Grid
-from headworks.history.reports.readings import Readings, StoredDays
+from headworks.history.reports.readings import KeyFilter, Readings, StoredDays
 from headworks.history.reports.scanning import Scan
 from headworks.history.reports.summaries import Cache, Summaries
 from headworks.history.reports.table import Table, Tabulation, transformed
 from headworks.model.history.reports import SHIFT, ReportSpec
 from headworks.model.signals.spans import CollectingSource
+from headworks.signals.grouping import Grouping
 from headworks.signals.labels import TopicLabels
 from headworks.signals.timelines import Timelines
 
@@ -57,8 +57,10 @@ def compute(
 ) -> Generator[str, None, Result]:
     """`starts` has the boundaries of the periods. Yields the progress, and raises Refused with only the cause."""
     shifts = calendar.shift_names(range(starts[0], starts[-1])) if SHIFT in (report.per, *report.by) else {}
-    grid = Grid(starts, shifts, [*history.gaps, *filter(None, [range(history.expiry.before_ms)])], now_ms)
     grouping, zone = Grouping(report, history.labels), str(calendar.zone)
+    gaps = [*history.gaps, *filter(None, [range(history.expiry.before_ms)])]
+    grid = Grid(starts, shifts, gaps, now_ms, grouping.edges)
+    prefixes = grouping.prefixes  # the filter ignores labels, so that editing them does not outdate the cache
     timelines = Timelines(history.sources, report.topic, _gap_edges(history), grouping.selects)
     per_node, marking_keys = history.labels.per_node, timelines.null_marking_keys
     selection = report.patterns, [*grouping.listed], grouping.fields, per_node, marking_keys
@@ -70,7 +72,7 @@ def compute(
             report.measures,
             history.days,
             readings,
-            grouping.key_filter,
+            KeyFilter(grouping.selects, prefixes) if prefixes else KeyFilter(),
             timelines=timelines,
             cache=history.cache,
             identity=(history.version, zone, report.measures, selection),

@@ -10,15 +10,17 @@ from headworks.errors import Refused
 from headworks.history.files.series_keys import record_key
 from headworks.history.reports.cells import Totals
 from headworks.history.reports.counter_series import CounterSeries
-from headworks.history.reports.grouping import Group, Grouping
+from headworks.history.reports.dated_series import DatedSeries
 from headworks.history.reports.periods import Grid
 from headworks.history.reports.series import IntervalSeries, Membership, Series
 from headworks.history.reports.summaries import Run, Summaries, Summary
 from headworks.history.reports.table import VALUES_MAX
 from headworks.model.history.reports import ReportSpec
 from headworks.model.signals.devices import Labels
+from headworks.signals.grouping import Group, Grouping
 
 KEY_PERIODS_MAX = 10_000_000  # keys times measures times periods
+_AnySeries = Series | DatedSeries
 
 
 class Ledger:
@@ -30,7 +32,7 @@ class Ledger:
         self._expired_ms = expired_ms
         self._measures, self._grid, self.grouping, self._summaries = report.measures, grid, grouping, summaries
         self._groups = dict[Group, list[Totals]]()
-        self.series = [dict[str, Series | None]() for _ in report.measures]  # None for a key of another measure
+        self.series = [dict[str, _AnySeries | None]() for _ in report.measures]  # None for a key of another measure
         self._key_periods = 0
 
     def has(self, number: int, key: str) -> bool:
@@ -57,7 +59,7 @@ class Ledger:
         timeline = self._summaries.timeline(key)
         return bool(self._expired_ms) and timeline.is_steady_at(self._expired_ms)
 
-    def _with_series(self, summary: Summary) -> Iterator[tuple[Series, Run]]:
+    def _with_series(self, summary: Summary) -> Iterator[tuple[_AnySeries, Run]]:
         for number, runs in enumerate(summary):
             known = self.series[number]
             for run in runs:
@@ -75,27 +77,36 @@ class Ledger:
                 series.finish()
         return self._groups
 
-    def _create(self, number: int, key: str) -> Series | None:
-        measure = self._measures[number]
-        series: Series | None = None
-        if self.has(number, key):
+    def _create(self, number: int, key: str) -> _AnySeries | None:
+        parts = list(self._parts(number, key)) if self.has(number, key) else []
+        series: _AnySeries | None = DatedSeries(parts) if parts[1:] else next(iter(parts), None)
+        if series:
             self._key_periods += len(self._grid.cell_of)
             _check_size(self._key_periods, KEY_PERIODS_MAX, "combinations of key, measure and period")
-            name = record_key(key)
-            membership = Membership(name, name in self.grouping.listed, partial(self._totals_for, number, name, {}))
-            arguments = measure, self._grid, membership, self._summaries.timeline(key)
-            if measure.kind == "increase":
-                series = CounterSeries(*arguments, partial(self._summaries.readings_of, number))
-            else:
-                series = IntervalSeries(*arguments) if measure.interval_s else Series(*arguments)
             if self.was_steady(key):
                 series.expect_from(self._expired_ms)
         self.series[number][key] = series
         return series
 
-    def _totals_for(self, number: int, key: str, remembered: Labels, labels: str | None) -> Totals | None:
+    def _parts(self, number: int, key: str) -> Iterator[Series]:
+        """A series for each period in which the key counts."""
+        measure, name = self._measures[number], record_key(key)
+        for period, labels in self.grouping.periods(name):
+            if (grid := self._grid.within(period)) is None:
+                continue
+            totals_for = partial(self._totals_for, number, name, labels, {})
+            membership = Membership(name, name in self.grouping.listed, totals_for)
+            arguments = measure, grid, membership, self._summaries.timeline(key)
+            if measure.kind == "increase":
+                yield CounterSeries(*arguments, partial(self._summaries.readings_of, number))
+            else:
+                yield IntervalSeries(*arguments) if measure.interval_s else Series(*arguments)
+
+    def _totals_for(
+        self, number: int, key: str, listed: Labels, remembered: Labels, labels: str | None
+    ) -> Totals | None:
         remembered.update(self.grouping.field_labels(labels))
-        if (group := self.grouping.group_of(key, remembered)) is None:
+        if (group := self.grouping.group_of(key, remembered | listed)) is None:
             return None
         if group not in self._groups:
             cell_count = len(self._grid.cells)

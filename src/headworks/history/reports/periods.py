@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from copy import copy
 from datetime import date, datetime, time, timedelta, tzinfo
 from itertools import pairwise
 from typing import NamedTuple
@@ -80,14 +81,21 @@ class Cell(NamedTuple):
 class Grid:
     """Divides a range into slots, each of which lies in one cell, and either within a gap or outside all gaps.
 
-    `starts` has the boundaries of whole periods. The slots end at `now_ms`.
+    `starts` has the boundaries of whole periods. The slots end at `now_ms`, and no slot crosses `changes_ms`.
     """
 
-    def __init__(self, starts: Sequence[int], shifts: dict[int, str], gaps: Sequence[range], now_ms: int) -> None:
+    def __init__(
+        self,
+        starts: Sequence[int],
+        shifts: dict[int, str],
+        gaps: Sequence[range],
+        now_ms: int,
+        changes_ms: Iterable[int] = (),
+    ) -> None:
         self.start_ms, self.end_ms = starts[0], min(starts[-1], now_ms)
         self.now_ms, self._starts = now_ms, starts
         gap_edges = (edge for gap in gaps for edge in (gap.start, gap.stop))
-        inner = (edge for edge in (*starts, *shifts, *gap_edges) if self.start_ms < edge < self.end_ms)
+        inner = (edge for edge in (*starts, *shifts, *gap_edges, *changes_ms) if self.start_ms < edge < self.end_ms)
         self.edges = sorted({self.start_ms, *inner, self.end_ms})
         numbers, shift_starts = dict[Cell, int](), sorted(shifts)
         self.cell_of = list[int]()  # by slot
@@ -99,6 +107,12 @@ class Grid:
         for gap in gaps:
             for slot, _ in self.parts(gap.start, gap.stop):
                 self.is_gap[slot] = True
+
+    def within(self, span: range) -> Grid | None:
+        """The same slots and cells, but a range that is limited to a span between edges. None if that is empty."""
+        grid = copy(self)
+        grid.start_ms, grid.end_ms = max(self.start_ms, span.start), min(self.end_ms, span.stop)
+        return grid if grid.start_ms < grid.end_ms else None
 
     def period_at(self, time_ms: int) -> tuple[int, int]:
         """The start and end of the period that contains a time of the range."""

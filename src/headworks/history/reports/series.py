@@ -96,6 +96,12 @@ class Series:
         for (totals, cell), value in self._last_values.items():
             totals.add(cell, value)
 
+    def hand_over(self, successor: Series) -> None:
+        """Before `finish`: the key's series for a later period books its last values, so that a cell has only one."""
+        self._advance(self._grid.end_ms)
+        successor._last_values = self._last_values | successor._last_values
+        self._last_values = {}
+
     def needs(self, start_ms: int) -> bool:
         """Whether the readings from a time after the range on can still change a cell."""
         if self._booked_ms >= self._grid.end_ms or not self._is_latest:

@@ -16,9 +16,9 @@ from headworks.foundation.sizes import pluralize
 from headworks.history.database import RowDatabase
 from headworks.history.files.parquet_columns import TIME
 from headworks.history.reports.cells import COUNTER_GUESSES, NoteKind, Totals
-from headworks.history.reports.grouping import Group
 from headworks.history.reports.periods import Cell, Grid
 from headworks.model.history.reports import KEY, SHIFT, ReportSpec
+from headworks.signals.grouping import Group
 from headworks.signals.search import natural
 
 VALUES_MAX = 2_000_000  # rows times measures

@@ -71,6 +71,7 @@ class ReportSpec(msgspec.Struct, frozen=True):
     day_starts_minute: int = 0
     sql: str = ""
     to: str = ""
+    dated_rows: Annotated[str, Since("0.6.0", restarts=False, ignorable=False)] = ""  # see `lists/dates.py`
 
 
 class ShiftSpec(msgspec.Struct, frozen=True):

@@ -99,6 +99,8 @@ class StageSpec(msgspec.Struct, frozen=True):
     # how long windows wait for an unresponsive upstream stage while others deliver
     upstream_timeout_s: Annotated[float, Since("0.5.0", restarts=True, ignorable=False)] = UPSTREAM_TIMEOUT_S
     node_lists: Annotated[NodeLists | None, Since("0.5.0", restarts=True, ignorable=False)] = None
+    # for reports: the past and current labels of the devices whose rows have dates; see `connector_api/lists/dates.py`
+    dated_rows: Annotated[str, Since("0.6.0", restarts=False, ignorable=False)] = ""
 
     @property
     def addresses(self) -> tuple[str, ...]:

@@ -1,0 +1,110 @@
+"""Marks the edits of lists and selections that change what a report says about the past.
+
+Totals are computed on request from the current lists, so removing a meter removes it from January too. An edit that
+only takes effect at a date which it adds to a list is intended, and is not marked.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator
+from datetime import datetime, tzinfo
+from itertools import pairwise
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from headworks.connector_api.lists.dates import ALWAYS, COLUMNS, OPTION
+from headworks.model.changes import SettingChange
+from headworks.model.history.reports import ReportSpec
+from headworks.model.label_selectors import read_label
+from headworks.model.signals.device_values import parse_zone
+from headworks.model.specs import PlatformSpec
+from headworks.signals.grouping import Grouping
+from headworks.signals.labels import topic_labels
+
+NAMED_KEYS_MAX = 3
+_ADVICE = (
+    f"to keep the past, leave the old rows in the list, and date the change with the columns {' and '.join(COLUMNS)}"
+    f" and `?{OPTION}=true`"
+)
+
+
+class _Effect(NamedTuple):
+    """`period` covers the changed times of the `keys`. Without keys, any device may be affected."""
+
+    period: range
+    keys: list[str]
+
+
+def with_report_effects(changes: Iterable[SettingChange], old: PlatformSpec, new: PlatformSpec) -> list[SettingChange]:
+    """Add a warning, without a risk, to one change for each affected report."""
+    marked, former = list(changes), {report.name: report for report in old.reports}
+    for report in new.reports:
+        if (before := former.get(report.name)) is None or before.topic != report.topic:
+            continue
+        if not (causes := _causes(marked, report, old, new)):
+            continue
+        shared = tuple(name for name in report.by if name in before.by)  # other groups have other rows anyway
+        groupings = _grouping(old, replace(before, by=shared)), _grouping(new, replace(report, by=shared))
+        if effect := _effect(before, report, *groupings):
+            of_key = (index for key in effect.keys[:1] for index in causes if f".{key}" in marked[index].key)
+            index = next(of_key, causes[0])
+            warnings = marked[index].warning, _warning(report, effect, parse_zone(new.zone))
+            marked[index] = replace(marked[index], warning="; ".join(filter(None, warnings)))
+    return marked
+
+
+def _causes(changes: list[SettingChange], report: ReportSpec, old: PlatformSpec, new: PlatformSpec) -> list[int]:
+    """The changes of the report's selection, and of stages with lists."""
+    own = tuple(f"reports.{report.name}.{key}" for key in ("keys", "labels"))
+    units = (*old.units.items(), *new.units.items())
+    stages = {name for name, unit in units if unit.stage and (unit.stage.devices or unit.stage.tags)}
+    return [index for index, change in enumerate(changes) if change.key.startswith(own) or change.subject in stages]
+
+
+def _grouping(platform: PlatformSpec, report: ReportSpec) -> Grouping:
+    return Grouping(report, topic_labels(platform.units.values(), platform.topics.values(), report.topic))
+
+
+def _effect(before: ReportSpec, after: ReportSpec, old: Grouping, new: Grouping) -> _Effect | None:
+    def on_fields(report: ReportSpec, grouping: Grouping) -> set[str]:
+        return {selector for selector in report.labels if read_label(selector).name in grouping.fields}
+
+    selections = [(set(report.patterns), bool(report.patterns or report.listed)) for report in (before, after)]
+    if selections[0] != selections[1] or on_fields(before, old) != on_fields(after, new):
+        return _Effect(ALWAYS, [])
+    changed = {key: parts for key in sorted(old.known | new.known) if (parts := list(_changed_parts(key, old, new)))}
+    if not changed:
+        return None
+    start_ms = min(parts[0].start for parts in changed.values())
+    return _Effect(range(start_ms, max(parts[-1].stop for parts in changed.values())), list(changed))
+
+
+def _changed_parts(key: str, old: Grouping, new: Grouping) -> Iterator[range]:
+    old_edges, new_edges = set(old.edges_of(key)), set(new.edges_of(key))
+    is_new_device = bool(old.known) and key not in old.known
+    intended_ms = min(new_edges - old_edges, default=ALWAYS.stop) if old_edges <= new_edges else ALWAYS.stop
+    for start_ms, end_ms in pairwise(sorted({ALWAYS.start, *old_edges, *new_edges, ALWAYS.stop})):
+        if start_ms >= min(intended_ms, time.time() * 1000):
+            return
+        treatment = new.treatment(key, start_ms)
+        if is_new_device and not (treatment and key in new.listed):  # it has no earlier readings
+            continue
+        if old.treatment(key, start_ms) != treatment:
+            yield range(start_ms, end_ms)
+
+
+def _warning(report: ReportSpec, effect: _Effect, zone: tzinfo) -> str:
+    def clock(time_ms: int) -> str:
+        return f"{datetime.fromtimestamp(time_ms / 1000, zone):%Y-%m-%d %H:%M}".removesuffix(" 00:00")
+
+    period, keys = effect
+    bounds = [f"from {clock(period.start)}"] if period.start > ALWAYS.start else []
+    bounds += [f"before {clock(period.stop)}"] if period.stop < ALWAYS.stop else []
+    periods = f"the finished periods {' and '.join(bounds)}" if bounds else "all finished periods"
+    if not keys:
+        return f"the report {report.name} selects other devices, so it can change for {periods}; {_ADVICE}"
+    others = f" and {len(keys) - NAMED_KEYS_MAX:,} more" if len(keys) > NAMED_KEYS_MAX else ""
+    text = f"the report {report.name} changes for {', '.join(keys[:NAMED_KEYS_MAX])}{others} in {periods}"
+    return text if bounds else f"{text}; {_ADVICE}"
