@@ -56,7 +56,10 @@ class MeasureSpec(msgspec.Struct, frozen=True):
 
 
 class ReportSpec(msgspec.Struct, frozen=True):
-    """`patterns` and the packed rows of `listed` select the keys; without either, all are selected."""
+    """`patterns` and the packed rows of `listed` select the keys; without either, all are selected.
+
+    `dated_rows` has the periods and labels of the keys that have dates; see `connector_api/lists/dates.py`.
+    """
 
     name: str
     title: str
@@ -71,7 +74,7 @@ class ReportSpec(msgspec.Struct, frozen=True):
     day_starts_minute: int = 0
     sql: str = ""
     to: str = ""
-    dated_rows: Annotated[str, Since("0.6.0", restarts=False, ignorable=False)] = ""  # see `lists/dates.py`
+    dated_rows: Annotated[str, Since("0.6.0", restarts=False, ignorable=False)] = ""
 
 
 class ShiftSpec(msgspec.Struct, frozen=True):
