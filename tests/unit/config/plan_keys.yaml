@@ -96,6 +96,7 @@
 - {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {starts: v}, set: {starts: w}}
 - {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {last: v}, set: {last: w}}
 - {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {sum: v}, set: {sum: w}}
+- {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {sum: v, interval: 15m}, set: {interval: 1h, stamped: end}}
 - {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {count: v}, set: {count: w}}
 - {section: MachineHealth, at: health, set: {enabled: false, disk: 50%, memory: 50%, cpu: 50%, patience: 1m, folders: /srv}}
 - {section: OutboundConnections, at: outbound, with: {proxy: "http://p:1"}, set: {proxy: "http://p:2", no_proxy: a.example, ca: a.pem}}

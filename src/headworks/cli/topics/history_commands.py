@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -28,6 +28,13 @@ if TYPE_CHECKING:  # these need an extra
 
 INTERVAL_S_MAX = 366 * 86_400
 _ASSIGNMENT = re.compile(r'\s*(?:"((?:[^"]|"")+)"\s*|([^=]+))=(.*\S)\s*', re.DOTALL)
+
+
+class _Change(NamedTuple):
+    """After the edit, `details` returns further fields of the response."""
+
+    edit_for: Callable[[Journal], Edit]
+    details: Callable[[], Answer] = dict
 
 
 @declare(role="viewer", recorded=None, is_privileged=True)
@@ -84,7 +91,7 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
     from headworks.operations.listener import ThrottledProgress
 
     period = period_of(history_zone(cli), choice["start"], choice["end"])
-    run_change(cli, name, partial(_edit, choice, period), choice, ThrottledProgress(cli.message))
+    run_change(cli, name, _Change(partial(_edit, choice, period)), choice, ThrottledProgress(cli.message))
 
 
 @declare(role="admin", recorded="by_command")
@@ -172,7 +179,7 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
         ]
         return {"invalid": exports.invalid, "intervals": intervals}
 
-    run_change(cli, name, lambda _: edit, choice, progress, details)
+    run_change(cli, name, _Change(lambda _: edit, details), choice, progress)
 
 
 def _interval_ms(text: str | None) -> int | None:
@@ -252,22 +259,18 @@ def period_of(zone: PlatformZone, start: str | None, end: str | None) -> range:
 def run_change(
     cli: CliContext,
     name: str,
-    edit_for: Callable[[Journal], Edit],
+    change: _Change,
     choice: Mapping[str, Any],
     progress: ThrottledProgress,
-    details: Callable[[], Answer] = dict,
 ) -> None:
-    """Preview or commit a change, and print its effect. `choice` has the parameters `note` and `yes`.
-
-    `details` returns further fields of the response.
-    """
+    """Preview or commit a change, and print its effect. `choice` has the parameters `note` and `yes`."""
     from headworks.cli.topics.history_views import change_view
     from headworks.historian.loads.running import change_history
     from headworks.history.changes.editor import ChangeOrder
 
     order = ChangeOrder(note=choice["note"], description=_given_options(), is_confirmed=choice["yes"])
     view = partial(change_view, zone=history_zone(cli).rules)
-    response = change_history(cli.client(), name, edit_for, order, progress) | details()
+    response = change_history(cli.client(), name, change.edit_for, order, progress) | change.details()
     cli.show(response, view)
     if response["has_effect"] and not choice["yes"]:
         cli.message("nothing was changed; add --yes to apply this")
