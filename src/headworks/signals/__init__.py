@@ -9,7 +9,8 @@ A device is one key in the topic of a live source, and a signal is one of its fi
 records, and `readings.py` turns records into readings. `last_seen.py` keeps the devices of unreachable nodes.
 
 For the history, `collection_log.py` records when each source was collecting, `collection_topics.py` finds the topics
-that this concerns, and `timelines.py` decides for how long each stored reading was valid.
+that this concerns, and `timelines.py` decides for how long each stored reading was valid. `grouping.py` finds the
+group of a device in a report, at each time.
 
 The protocols are in `headworks/connectors/`, and the shared types in `model/signals/devices.py` and
 `model/signals/device_readings.py`.

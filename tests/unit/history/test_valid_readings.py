@@ -215,6 +215,14 @@ def test_a_lost_state_lowers_the_coverage(fans, content):
     assert "the last readings of 1 device, such as fan-1, have expired" in warnings
 
 
+def test_expired_events_are_not_missed_afterwards(fans):
+    fans.maintain("retention=10d")
+    fans.storage.write_states(b"")
+    subscription = source((at(0), at(20)), keys=("fan-1", "fan-2"))
+    result = result_of(fans, measure("count", '"on"'), (17, 19), subscription, by=())
+    assert [cell["coverage"] for cell in objects(result.cells)] == [1, 1] and not result.warnings
+
+
 def test_states_that_an_older_version_has_not_updated_are_ignored(fans):
     fans.maintain("retention=17.5d")
     outdated = fans.storage.read_states()

@@ -11,10 +11,10 @@ from __future__ import annotations
 import gc
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -30,17 +30,34 @@ from headworks.historian.charts.request import RECORD_TIME, ChartRequest
 from headworks.historian.charts.topic_scan import TopicScanner
 from headworks.historian.collecting_sources import collecting_sources
 from headworks.history.archives import ParquetArchive, archive_of_topic, archive_stages
+from headworks.history.files.loaded_timings import load_sources
 from headworks.history.topic_chunks import offset_ranges
 from headworks.model.signals.device_values import parse_zone
+from headworks.model.signals.spans import CollectingSource
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.topics.connection import connected
 from headworks.signals.timelines import Timeline, Timelines
 
 SLICE_S, ABANDONED_S = 1.0, 20.0
 SCANS_MAX = 8
-REUSE_FACTOR, REUSE_S_MAX = 20, 30.0  # of the time that fetching a topic's timelines has taken
+REUSE_FACTOR, REUSE_S_MAX = 20, 30.0  # of the time that fetching a topic's spans has taken
 ATTEMPTS_MAX = 5  # of a scan whose files are merged meanwhile
 Response = dict[str, Any]
+
+
+class _Collection(NamedTuple):
+    """The sources of a topic, which are current `until` a time on the monotonic clock."""
+
+    sources: Sequence[CollectingSource] = ()
+    null_marking_keys: frozenset[str] = frozenset()
+    until: float = 0.0
+
+
+class _Findings(NamedTuple):
+    """What a scan learns of an archive."""
+
+    warnings: list[str]
+    loads: list[CollectingSource]
 
 
 class Charts:
@@ -50,7 +67,7 @@ class Charts:
         self._client, self._zone = Client(home).at_once(), parse_zone(zone)
         self._secrets = KnownSecrets(home, lambda: stored_units(home))
         self._cache = ExtractCache()
-        self._recent = dict[str, tuple[Timelines, float]]()  # by topic, with the time at which they are outdated
+        self._collections = dict[str, _Collection]()  # by topic
         self._scans: dict[ChartRequest, tuple[Iterator[Response], float]] = {}
 
     def respond(self, line: bytes) -> Response:
@@ -101,38 +118,40 @@ class Charts:
     def _draw(self, request: ChartRequest, period: range, archive: ParquetArchive | None) -> Iterator[Response]:
         """A scan may be abandoned, so it holds no lock on the archive, and starts again if a file vanishes."""
         end_ms = min(period.stop, request.visible.stop, round(time.time() * 1000))
-        timelines = self._timelines(request.topic if request.selection.fields else "")
-        marking_keys = frozenset(timelines.null_marking_keys)
+        collection = self._collection(request.topic if request.selection.fields else "")
         for attempt in range(1, ATTEMPTS_MAX + 1):
-            downsampler, warnings = Downsampler(request.visible), [archive.warning] if archive else []
+            downsampler, findings = Downsampler(request.visible), _Findings([archive.warning] if archive else [], [])
             try:
-                for extract in self._extracts(request, period, archive, warnings, marking_keys):
+                for extract in self._extracts(request, period, archive, findings, collection.null_marking_keys):
                     downsampler.add(extract)
                     yield {"pending": downsampler.count}
                 break
             except FileNotFoundError:
                 if attempt == ATTEMPTS_MAX:
                     raise
+        keys = {*downsampler.names, *request.selection.exact_keys}
+        timelines = Timelines([*collection.sources, *findings.loads], request.topic, selects=keys.__contains__)
         result = downsampler.result(_timeline_of(request, timelines), end_ms)
-        yield result | {"warning": "; ".join(filter(None, warnings))}
+        yield result | {"warning": "; ".join(filter(None, findings.warnings))}
 
-    def _timelines(self, topic: str) -> Timelines:
-        """Those of a large plant are reused for a while. A chart does without them while the system process is down."""
+    def _collection(self, topic: str) -> _Collection:
+        """That of a large plant is reused for a while. A chart does without it while the system process is down."""
         started_at = time.monotonic()
-        self._recent = {name: entry for name, entry in self._recent.items() if entry[1] > started_at}
-        if topic and topic not in self._recent:
+        self._collections = {name: item for name, item in self._collections.items() if item.until > started_at}
+        if topic and topic not in self._collections:
             with suppress(Unavailable):
-                timelines = Timelines(collecting_sources(self._client, topic), topic)
+                sources = collecting_sources(self._client, topic)
+                marking_keys = frozenset(Timelines(sources, topic).null_marking_keys)
                 reuse_s = min(REUSE_S_MAX, REUSE_FACTOR * (time.monotonic() - started_at))
-                self._recent[topic] = timelines, started_at + reuse_s
-        return self._recent[topic][0] if topic in self._recent else Timelines()
+                self._collections[topic] = _Collection(sources, marking_keys, started_at + reuse_s)
+        return self._collections.get(topic, _Collection())
 
     def _extracts(
         self,
         request: ChartRequest,
         period: range,
         archive: ParquetArchive | None,
-        warnings: list[str],
+        findings: _Findings,
         null_marking_keys: frozenset[str],
     ) -> Iterator[Extract]:
         settings = request.selection, self._zone, self._secrets.redactor(), self._cache, null_marking_keys
@@ -154,7 +173,8 @@ class Charts:
             yield from (Extract({}) for _ in snapshot.fill_index())
             # The topic goes first, before retention deletes its records.
             yield from TopicScanner(*settings).scan_unarchived(cluster, request.topic, snapshot)
-            warnings.append(snapshot.warning)
+            findings.warnings.append(snapshot.warning)
+            findings.loads.extend(load_sources(snapshot.journal.timings, request.topic))
         yield from archived
 
 

@@ -40,6 +40,11 @@ class Downsampler:
         """The number of points in the series."""
         return sum(self._counts.values())
 
+    @property
+    def names(self) -> list[str]:
+        """The names of the series."""
+        return list(self._series)
+
     def add(self, extract: Extract) -> None:
         """Add the visible points."""
         self._skipped += extract.skipped

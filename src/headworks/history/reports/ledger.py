@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
 
@@ -57,7 +57,8 @@ class Ledger:
     def was_steady(self, key: str) -> bool:
         """Whether a device may have had a value when the history begins, from a reading that has expired."""
         timeline = self._summaries.timeline(key)
-        return bool(self._expired_ms) and timeline.is_steady_at(self._expired_ms)
+        is_held = any(self.has(number, key) for number, item in enumerate(self._measures) if _holds_values(item))
+        return bool(self._expired_ms) and is_held and timeline.is_steady_at(self._expired_ms)
 
     def _with_series(self, summary: Summary) -> Iterator[tuple[_AnySeries, Run]]:
         for number, runs in enumerate(summary):
@@ -66,11 +67,12 @@ class Ledger:
                 if series := known[run.key] if run.key in known else self._create(number, run.key):
                     yield series, run
 
-    def finish(self, expired_keys: Iterable[str] = ()) -> dict[Group, list[Totals]]:
+    def finish(self, expired_keys: Sequence[str] = ()) -> dict[Group, list[Totals]]:
         """The totals. All readings of the `expired_keys` are gone."""
         for number, known in enumerate(self.series):
             seen = set(map(record_key, known))
-            for key in dict.fromkeys((*self.grouping.listed, *expired_keys)):
+            expired = expired_keys if _holds_values(self._measures[number]) else ()
+            for key in dict.fromkeys((*self.grouping.listed, *expired)):
                 if key not in seen:
                     self._create(number, key)
             for series in filter(None, known.values()):
@@ -83,7 +85,7 @@ class Ledger:
         if series:
             self._key_periods += len(self._grid.cell_of)
             _check_size(self._key_periods, KEY_PERIODS_MAX, "combinations of key, measure and period")
-            if self.was_steady(key):
+            if _holds_values(self._measures[number]) and self.was_steady(key):
                 series.expect_from(self._expired_ms)
         self.series[number][key] = series
         return series
@@ -113,6 +115,11 @@ class Ledger:
             _check_size((len(self._groups) + 1) * cell_count * len(self._measures), VALUES_MAX, "values")
             self._groups[group] = [Totals(measure, cell_count) for measure in self._measures]
         return self._groups[group][number]
+
+
+def _holds_values(measure: MeasureSpec) -> bool:
+    """Whether a reading of any age can affect a cell."""
+    return measure.holds_forever and not measure.counts_events
 
 
 def _check_size(count: int, count_max: int, noun: str) -> None:
