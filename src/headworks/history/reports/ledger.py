@@ -15,7 +15,7 @@ from headworks.history.reports.periods import Grid
 from headworks.history.reports.series import IntervalSeries, Membership, Series
 from headworks.history.reports.summaries import Run, Summaries, Summary
 from headworks.history.reports.table import VALUES_MAX
-from headworks.model.history.reports import ReportSpec
+from headworks.model.history.reports import MeasureSpec, ReportSpec
 from headworks.model.signals.devices import Labels
 from headworks.signals.grouping import Group, Grouping
 
