@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import groupby
 from math import inf
 
@@ -37,7 +38,7 @@ class Observer:
         self._last: Stored | None = None
         self._last_valid: Stored | None = None
         self._violating_since_s = self._failed_since_s = inf
-        self._is_acknowledged = self._was_overdue = False
+        self._is_acknowledged = self._was_overdue = self._has_shown_number = False
         self._edit = platform.edit
 
     def faults(self, stored: Sequence[Stored]) -> Iterator[str]:
@@ -49,7 +50,8 @@ class Observer:
         valid = [record for record in (self._last_valid, *own) if record and record.value is not None]
         self._last = own[-1] if own else self._last
         self._last_valid = valid[-1] if valid else None
-        is_plain_text = self._last_valid is None and self._last and self._last.fields["value"] == "E-17"
+        self._has_shown_number |= self._last is not None and self._last.value is not None
+        is_plain_text = not self._has_shown_number and self._last and self._last.fields["value"] == "E-17"
         if self._last is not None and not is_plain_text:  # nothing shows yet that the field is numeric
             yield from self._current_value(self._last)
             yield from self._backlog(own)
@@ -132,14 +134,26 @@ class Observer:
             self._failed_since_s = inf
             return
         self._failed_since_s = min(self._failed_since_s, now_s)
-        if now_s - self._failed_since_s < ALERT_S:
-            return
         ids = [id for id in platform.alerts if id.startswith(("device:", "gateway:", "rule:silent"))]
         own = [id for id in ids if id.endswith(f":{last.key}")]
-        if not own and not any("tank" not in id for id in ids):
+        if not own and any("tank" not in id for id in ids):  # after a common silence, it gets time to report
+            self._failed_since_s = now_s
+        if now_s - self._failed_since_s < ALERT_S:
+            return
+        if not own:
             yield f"a device {'that is dead' if last.value is not None else 'with invalid readings'} has no alert"
         elif len(own) > 1 and platform.time() - max(platform.alerts[id].raised_at for id in own) > HANDOVER_S:
             yield "a failed device has two alerts"
+
+
+def with_queued_spike(plant: Plant) -> Plant:
+    """Few histories have a violation that begins and ends within a backlog, so every third one gets it."""
+    if plant.seed % 3 or not (plant.source.is_persistent and plant.downtimes):
+        return plant
+    device, (start_s, end_s) = plant.devices[0], plant.downtimes[0].period
+    steps = {time_s: value for time_s, value in device.steps if not start_s <= time_s < end_s}
+    steps |= {start_s + 1: 60.0, end_s - 11: 5.0}
+    return replace(plant, devices=(replace(device, steps=tuple(sorted(steps.items()))), *plant.devices[1:]))
 
 
 def faults_of(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> dict[str, int]:
@@ -162,7 +176,7 @@ def faults_of(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> dict[str, int]:
 def test_the_live_outlets_agree_with_the_plant(monkeypatch: pytest.MonkeyPatch) -> None:
     counts, examples = Counter[str](), dict[str, str]()
     for seed in seeds(HISTORIES):
-        for fault, at_s in faults_of(generate(seed, DURATION_S), monkeypatch).items():
+        for fault, at_s in faults_of(with_queued_spike(generate(seed, DURATION_S)), monkeypatch).items():
             counts[fault] += 1
             examples.setdefault(fault, f"seed {seed} at {at_s} s")
     assert not counts, "\n".join(f"{fault}: {count} histories, {examples[fault]}" for fault, count in counts.items())

@@ -112,6 +112,11 @@ class LiveSource:
             self.missed.restarted(int(gap_s // every_s) * devices, gap_s)
             self.previous_run_at = 0.0
 
+    def note_empty_queue(self) -> None:
+        """The sender has kept nothing from the outage that has just ended."""
+        if self._queue:
+            self._queue.skip_outage()
+
     def sender_blocked_at(self) -> float:
         """The monotonic time from which the sender is presumed to wait for `confirm`."""
         return inf
@@ -235,6 +240,10 @@ class DrainedQueue:
             self._burst_until = 0.0
             text = f"messages that were queued for up to {span(self._outage_s)} have their arrival time"
             self.notices.add("backlog", f"{text}, which distorts windows; declare the device's `time` in `fields`")
+
+    def skip_outage(self) -> None:
+        """The next records are current."""
+        self._received_at = time.monotonic()
 
     def marked(self, records: list[Record], *, is_limited: bool) -> list[Record]:
         """Add `QUEUED_HEADER` to the burst that ends an outage. It lasts while the sender has more than fits."""

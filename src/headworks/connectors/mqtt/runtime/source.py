@@ -136,6 +136,8 @@ class MqttSource(LiveSource):
         was_queueing = int(session.get("qos") or 1) and not session.get("unqueued")
         previous = filters_in(session["filter"], session.get("also", "")) if session.get("filter") else []
         is_resumed = connection.connect()
+        if not is_resumed:
+            self.note_empty_queue()
         if previous and not is_resumed and self._qos:
             self._report(f"the broker of {self._address.shown} has lost the session; messages may be missing")
         qos = self._qos
