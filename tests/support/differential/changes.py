@@ -135,11 +135,13 @@ def _ignores_old_readings(difference: PlantDifference) -> bool:
     return id in ("rule:high:imported", "rule:high:delayed", "stage-warning:main/alert-high") and not difference.new
 
 
-def _marks_retained_message(difference: PlantDifference) -> bool:
+def _marks_doubtful_readings(difference: PlantDifference) -> bool:
+    """The first message was retained, and the third was `n/a`."""
     name, old, new, _ = difference
     if name != "records rooms attic":
         return False
-    return new == [old[0] | {"$headers": old[0]["$headers"] | {"hw-retained": "1"}}, *old[1:]]
+    added = {0: {"hw-retained": "1"}, 2: {"hw-invalid": '["celsius"]'}}
+    return new == [record | {"$headers": record["$headers"] | added.get(n, {})} for n, record in enumerate(old)]
 
 
 Changes = dict[tuple[str, str], Callable[[Difference], bool]]  # by the version that made it, and the manual's area
@@ -158,7 +160,7 @@ RELEASED_BREAKS: Changes = {
 PLANT_CORRECTIONS: dict[tuple[str, str], Callable[[PlantDifference], bool]] = {
     ("0.6.0", "device alerts"): _restores_alert_of_list,
     ("0.6.0", "late records"): _ignores_old_readings,
-    ("0.6.0", "retained messages"): _marks_retained_message,
+    ("0.6.0", "invalid readings"): _marks_doubtful_readings,
     ("0.5.0", "device alerts"): _reports_each_device,
     ("0.5.0", "device clocks"): _orders_by_arrival,
     ("0.5.0", "missing limits"): _warns_of_missing_limit,

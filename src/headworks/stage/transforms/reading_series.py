@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from decimal import Decimal
 from typing import Any
 
-from headworks.model.signals.validity import QUALITY, is_outage_marker, quality_named
+from headworks.model.signals.validity import INVALID_HEADER, QUALITY, invalid_fields, is_outage_marker, quality_named
 from headworks.records.sql.rows import plain_value
 from headworks.records.sql.statements import ALONE, columns_of
 from headworks.records.typed_records import decode_fields
@@ -75,8 +75,8 @@ class ReadingSeries:
 def readings_in(record: Record, names: Collection[str]) -> dict[str, Any]:
     """The new readings of these case-folded columns. All are None if the record is bad or has no values at all.
 
-    An outage marker is None too. A null field counts as a missing one, because a recompute from an archive cannot
-    distinguish them.
+    An invalid reading is None too. Any other null field counts as a missing one, because a recompute from an archive
+    cannot distinguish them.
     """
     fields = {} if record.value is None else decode_fields(record.value)
     if fields is None:
@@ -88,6 +88,8 @@ def readings_in(record: Record, names: Collection[str]) -> dict[str, Any]:
         values = dict.fromkeys(names) | {QUALITY: given[QUALITY]}
     elif all(value is None for value in values.values()):
         return dict.fromkeys(names)
+    if header := dict(record.headers).get(INVALID_HEADER):
+        values = dict.fromkeys(map(str.casefold, invalid_fields(header))) | values
     values["time"] = record.timestamp_ms / 1000
     return {name: values[name] for name in names if name in values}
 

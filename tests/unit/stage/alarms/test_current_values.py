@@ -16,6 +16,7 @@ from headworks.stage.alarms import current_values as module
 from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.alarms.current_values import CurrentValue, CurrentValues, TopicTail, current_values
 from headworks.stage.signals.topic_tail import shape_of
+from headworks.stage.transforms.reading_series import readings_in
 from headworks.streams.log.record_batch import Record
 from support.plant_model.live import TOPIC, Topic
 
@@ -153,3 +154,17 @@ def test_the_topic_overrides_the_table_and_deleted_keys_stay_deleted(monkeypatch
     assert read(replace(start, origin="recent", records=[])) == ({}, ())
     monkeypatch.setattr(module, "OFFSETS_MAX", 4)
     assert read(start) == ({b"expired": b"1", b"a": b"2"}, ("early",))
+
+
+@pytest.mark.parametrize(
+    ("fields", "headers", "expected"),
+    [
+        ({"flow": 9, "quality": "BadNotConnected"}, (), {"flow": None}),
+        ({"flow": "Comm Fail", "bar": 2}, (), {"flow": None}),
+        ({"flow": None, "bar": 2}, (("hw-invalid", b'["flow"]'),), {"flow": None}),
+        ({"flow": None, "bar": 2}, (), {}),
+        ({"flow": 9, "quality": "uncertain"}, (), {"flow": 9}),
+    ],
+)
+def test_an_invalid_reading_ends_the_value_of_latest(fields: Any, headers: Any, expected: Any) -> None:
+    assert readings_in(record("a", fields, headers=headers), ["flow"]) == expected
