@@ -139,13 +139,7 @@ class RuleDelivery(StatefulDelivery):
 
     def _can_skip(self) -> bool:
         """Several partitions must be merged first, and a responder needs frequent steps."""
-        return (
-            self._rule.can_skip
-            and not self._rule.is_starting
-            and self._is_resumed
-            and len(self._positions) == 1
-            and self._responder is None
-        )
+        return self._rule.can_skip and self._is_resumed and len(self._positions) == 1 and self._responder is None
 
     def _can_idle(self) -> bool:
         """Whether the rule has no timers to check, and nothing to commit or report."""
