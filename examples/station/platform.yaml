@@ -43,7 +43,6 @@ reports:                    # `hw report pumping`
     by: district
     per: shift
     period: 3d
-    hold: 5m                # how long a reading is valid
     measures:
       volume: {integral: flow, unit: m³}
       running: {time_in: flow > 10, unit: h}

@@ -58,6 +58,7 @@ COPY = stage("from: raw, to: out")
 VOLUME = "volumes: {frames: {%s}}\n" + service("env: {FRAMES: '${volume:frames}'}")
 # A phrase of the row's text, an affected configuration and an unaffected one.
 LABELLED = f'{MQTT}, sql: "select * from records where level > %s"'
+REPORT = "reports: {r: {topic: raw, hold: 5m, measures: {m: {%s: v}}}}"
 CASES = [
     ("raises its own alert", stage(LISTED), stage(MQTT)),
     ("learned interval", stage(MQTT), stage(LISTED)),
@@ -144,6 +145,14 @@ CASES = [
     ("cannot be applied", service(), None),  # it affects every file
     ("an import of old rows", rule("when: a > 1"), rule("silent_for: 1m")),
     ("instead of status 124", f"app: a\n{stage(MQTT)}", stage(MQTT)),
+    ("judges the current value", rule("when: a > 1"), COPY),
+    ("a retained message is stale", stage(MQTT), stage(LISTED)),
+    ("was not collecting", REPORT % "mean", COPY),
+    ("in any spelling, text", REPORT % "mean", COPY),
+    ("with its pace", REPORT % "increase", REPORT % "mean"),
+    ("the last state", stage("from: raw, to: 'parquet:a/?retention=9d'"), stage("from: raw, to: 'parquet:a/'")),
+    ("at its first start", service("upgrade: {smoke: [{exec: [sh, t.sh]}]}"), service()),
+    ("records again", f"app: a\n{stage(MQTT)}", stage(MQTT)),
     ("also produce the events", stage(LISTED), f"version: 2\n{stage(LISTED)}"),
 ]
 ROWS = [change for changes in CHANGES.values() for change in changes]

@@ -75,6 +75,26 @@ def has_app_with_live_source(platform: PlatformSpec) -> bool:
     return any(unit.app != OF_FILES and has_live_source(unit) for unit in platform.units.values())
 
 
+def has_app_with_stage(platform: PlatformSpec) -> bool:
+    """Whether a stage outside platform.yaml processes records."""
+    return any(unit.app != OF_FILES and unit.stage and not unit.stage.rule for unit in platform.units.values())
+
+
+def has_smoke_tests(unit: UnitSpec) -> bool:
+    """Whether a release must pass tests of this unit."""
+    return unit.upgrade is not None and bool(unit.upgrade.smoke)
+
+
+def reports_increase(platform: PlatformSpec) -> bool:
+    """Whether a report reads a counter."""
+    return any(measure.kind == "increase" for report in platform.reports for measure in report.measures)
+
+
+def has_expiring_archive(unit: UnitSpec) -> bool:
+    """Whether a stage deletes old Parquet files."""
+    return any(target.archive and "retention" in options for target, options in _ends(unit, "to"))
+
+
 def has_app_with_secrets(platform: PlatformSpec) -> bool:
     """Whether a unit outside platform.yaml uses a secret."""
     return any(unit.app != OF_FILES and referenced_secrets(unit) for unit in platform.units.values())

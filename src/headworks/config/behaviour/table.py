@@ -372,6 +372,46 @@ CHANGES = {  # by the release that made them
             "a wait for readings that can only warn ends at `--timeout` with that warning, instead of status 124.",
             platform_if(affected.has_app_with_live_source),
         ),
+        BehaviourChange(
+            "coverage",
+            "reports no longer count the time in which a source was not collecting.",
+            platform_if(lambda platform: platform.reports),
+        ),
+        BehaviourChange(
+            "invalid readings",
+            "bad quality in any spelling, text in a numeric field and outage markers end a value in reports.",
+            platform_if(lambda platform: platform.reports),
+        ),
+        BehaviourChange(
+            "counters",
+            "a report compares each step of a counter with its pace, also with `rollover` or `resets`.",
+            platform_if(affected.reports_increase),
+        ),
+        BehaviourChange(
+            "retention",
+            "an archive of devices keeps the last state of each when its rows expire.",
+            units(affected.has_expiring_archive),
+        ),
+        BehaviourChange(
+            "current values",
+            "a rule judges the current value of each device when it starts, and no invalid reading ends its alarm.",
+            units(affected.is_alert_rule),
+        ),
+        BehaviourChange(
+            "device states",
+            "a retained message is stale, and an MQTT or HTTP device with invalid readings raises an alert.",
+            units(affected.learns_intervals),
+        ),
+        BehaviourChange(
+            "smoke tests",
+            "a service that does not run during its deployment is tested at its first start, and can roll it back.",
+            units(affected.has_smoke_tests),
+        ),
+        BehaviourChange(
+            "failed releases",
+            "after an automatic rollback, a stage processes the rejected release's records again, or reports them.",
+            platform_if(affected.has_app_with_stage),
+        ),
     ),
 }
 EDITION_CHANGES = tuple(change for changes in CHANGES.values() for change in changes if change.edition > 1)
