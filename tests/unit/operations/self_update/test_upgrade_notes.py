@@ -68,9 +68,9 @@ def test_a_note_names_only_the_affected_units(platform: PlatformSpec, subject: s
 
 def test_only_changes_after_the_running_version_are_reported(platform: PlatformSpec) -> None:
     assert notes_for(platform, "") == notes_for(platform, "0.1.0") == notes_for(platform, "0.2.0+2") != []
-    assert notes_for(platform, "0.5.0") == notes_for(platform, "0.10.0") == []
+    assert notes_for(platform, "0.6.0") == notes_for(platform, "0.10.0") == []
     corrections = [line for line in notes_for(platform, "0.3.0")[1:] if "with `version: 2`" not in line]
-    assert {line.split("since ")[1][:5] for line in corrections} == {"0.4.0", "0.5.0"}
+    assert {line.split("since ")[1][:5] for line in corrections} == {"0.4.0", "0.5.0", "0.6.0"}
     assert notes_for(PlatformSpec("empty", {}), "0.2.0") == []
 
 
@@ -92,7 +92,8 @@ def test_a_better_default_is_offered_only_to_units_that_lack_it(tmp_path: Path) 
     text = PLATFORM.replace("2 * v", "v / 2").replace(", fields: {time: time}", "")
     (note,) = [line for line in notes_for(loaded_from(tmp_path, text).spec, "0.4.0") if "remainder" in line]
     assert note.startswith("  local: unchanged, but with `version: 2`, `/` keeps the remainder")
-    assert notes_for(loaded_from(tmp_path, text.replace("version: 1", "version: 2")).spec, "0.4.0") == []
+    raised = loaded_from(tmp_path, text.replace("version: 1", "version: 2")).spec
+    assert notes_for(raised, "0.4.0") == notes_for(raised, "0.5.0")
 
 
 def test_an_older_command_does_not_overwrite_the_notes_in_its_log_file(tmp_path: Path) -> None:
