@@ -76,11 +76,12 @@ reports:                        # totals from a topic's history; see `hw report`
     per: shift
     period: 7d                  # the default range
     day_starts: "06:00"
-    hold: 5m                    # how long a reading is valid
+    hold: 5m                    # how long a reading is valid; default: by the kind of each signal
     measures:
       kwh: {increase: kwh, resets: false, rollover: 65536, max_rate: 0.1, unit: kWh, decimals: 1}
       litres: {integral: flow, time_unit: 1s, key: "pump-1*", hold: forever}
       hours: {time_in: running}
+      billed: {sum: quarter_kwh, interval: 15m, stamped: end}
       starts: {starts: running}
       mean: {mean: celsius}
       coldest: {min: celsius}

@@ -20,7 +20,7 @@ from headworks.connectors.opcua.runtime.changes import parse_published
 from headworks.connectors.opcua.runtime.session import decode
 
 BLOBS = st.binary(max_size=20) | st.sampled_from([120, 127, 128, 16_380, 16_384]).map(bytes)
-MESSAGES = st.tuples(BLOBS, BLOBS, st.integers(0, 0xFFFF), st.booleans())
+MESSAGES = st.tuples(BLOBS, BLOBS, st.integers(0, 0xFFFF), st.sampled_from([0, 1, 8, 9]))
 CONTROLS = st.sampled_from([b"\xd0\x00", b"\x90\x03\x00\x01\x01", b"\x34\x05\x00\x01a\x00\x01"])
 CUTS = st.lists(st.integers(0, 300))
 
@@ -30,10 +30,10 @@ def with_length(data: bytes) -> bytes:
 
 
 def publish(message: Message, properties: bytes | None) -> bytes:
-    topic, payload, packet_id, is_resent = message
+    topic, payload, packet_id, flags = message
     body = len(topic).to_bytes(2) + topic + (packet_id.to_bytes(2) if packet_id else b"")
     body += (b"" if properties is None else with_length(properties)) + payload
-    return bytes([0x30 | 8 * is_resent | 2 * bool(packet_id) | len(topic) % 2]) + with_length(body)
+    return bytes([0x30 | flags | 2 * bool(packet_id)]) + with_length(body)
 
 
 def parsed(data: bytes, cuts: list[int], is_v5: bool) -> tuple[list[Message], bytes, bool]:
@@ -62,7 +62,7 @@ def test_random_bytes_never_crash_the_mqtt_parser(data: bytes, is_v5: bool) -> N
     "bad", ["3000", "3003000561", "3206000161000000", "300400016105", "30ffffffff01", "3003000161"]
 )
 def test_nothing_is_read_after_a_malformed_message(bad: str) -> None:
-    good = publish(message := (b"a", b"1", 1, False), b"")
+    good = publish(message := (b"a", b"1", 1, 0), b"")
     assert parsed(good + bytes.fromhex(bad) + good, [20], True) == ([message], b"", True)
 
 
@@ -115,5 +115,5 @@ def test_a_truncated_opcua_response_is_never_read_in_part(values: list[ua.DataVa
 
 
 def test_a_split_mqtt_message_is_returned_with_its_last_byte() -> None:
-    data = publish(message := (b"a", b"1", 1, False), None)
+    data = publish(message := (b"a", b"1", 1, 0), None)
     assert parsed(data * 2, [len(data) + 3], False) == ([message] * 2, b"", False)

@@ -6,11 +6,14 @@ Each names its row in docs/upgrading/. A new entry must correct a wrong result.
 from __future__ import annotations
 
 import json
+from ast import literal_eval
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from support.differential.incidents import ACKNOWLEDGEMENT, DEVICE_ALERT, LIMIT_ALERT, LIST_ALERT, TASK_RUNS
 from support.differential.stages import PLACEHOLDERS, Pair, Stage, is_numeric
+
+MARK = "hw-invalid"
 
 
 class Difference(NamedTuple):
@@ -74,6 +77,19 @@ def _keeps_type_of_value(difference: Difference) -> bool:
         return [{name: float(value) if is_numeric(value) else value for name, value in row.items()} for row in rows]
 
     return "to" in difference.stage.settings and with_doubles(difference.old) == with_doubles(difference.new)
+
+
+def _marks_invalid_values(difference: Difference) -> bool:
+    """Only the header `hw-invalid` is new, and only where a text has become null."""
+
+    def unmarked(row: dict[str, Any]) -> dict[str, Any]:
+        if "$headers" in row:
+            return row | {"$headers": repr(tuple(item for item in literal_eval(row["$headers"]) if item[0] != MARK))}
+        return {name: value for name, value in row.items() if name != "headers" or (value and MARK not in value)}
+
+    is_rows = all(isinstance(row, dict) for row in difference.new)
+    has_cause = bool(difference.strings) or any(None in pair for pair in difference.pairs)
+    return is_rows and has_cause and is_same(difference.old, list(map(unmarked, difference.new)))
 
 
 class PlantDifference(NamedTuple):
@@ -146,6 +162,7 @@ def _marks_doubtful_readings(difference: PlantDifference) -> bool:
 
 Changes = dict[tuple[str, str], Callable[[Difference], bool]]  # by the version that made it, and the manual's area
 CORRECTIONS: Changes = {
+    ("0.6.0", "invalid readings"): _marks_invalid_values,
     ("0.4.0", "comparisons"): _corrects_comparison,
     ("0.3.0", "numeric strings"): _reads_numeric_strings,
 }

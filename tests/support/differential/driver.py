@@ -108,7 +108,15 @@ def run_batches(settings: dict[str, Any], batches: list[list[Any]]) -> list[Any]
     tables = [
         import_module("pyarrow.parquet").ParquetFile(file).read() for file in sorted(Path(path).glob("*.parquet"))
     ]
-    return [repr((table.schema.types, table.to_pydict())) for table in tables]
+    return [repr(described(table)) for table in tables]
+
+
+def described(table: Any) -> tuple[list[Any], dict[str, Any], list[Any]]:
+    """The types, the columns and the headers of a file, without the listed header `hw-invalid` of 0.6.0."""
+    texts = table["headers"].to_pylist() if "headers" in table.column_names else [None] * len(table)
+    headers = [[item for item in json.loads(text or "{}").items() if item[0] != "hw-invalid"] for text in texts]
+    fields = table.select([name for name in table.column_names if name != "headers"])
+    return fields.schema.types, fields.to_pydict(), headers
 
 
 def record_of(row: list[Any]) -> Record:

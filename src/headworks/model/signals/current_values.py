@@ -9,7 +9,7 @@ from typing import Literal
 
 import msgspec
 
-PATH = "/v1/self/stage/current"
+PATH = "/v1/self/alarms/current"
 # Where the current values of a topic are. Other topics may hold events, which say nothing beyond their instant.
 Origin = Literal["devices", "topic", "recent"]
 
@@ -33,7 +33,7 @@ class KnownDevice(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class RuleStart(msgspec.Struct, frozen=True):
-    """Response of GET /v1/self/stage/current, in MessagePack.
+    """Response of GET /v1/self/alarms/current, in MessagePack.
 
     `records` are those of the rule's own topic, oldest first, and `devices` include those of the topics that it is
     derived from. `retired_at` has the Unix time up to which the records of a key do not count. `inherited` are the
