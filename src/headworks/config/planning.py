@@ -356,6 +356,8 @@ def _explain_stage(old: StageSpec, new: StageSpec, omitted: tuple[str, ...]) -> 
             yield f"{key}: settings changed for {after}" if before == after else f"{key}: {before} → {after}"
         elif key in ("hosts", "tags"):
             yield f"{key}: {_explain_rows(before, after)}"
+        elif key == "dated_rows":
+            yield "the dates of its list changed"
         else:
             yield from _explain_change(key, before, after)
 

@@ -249,8 +249,14 @@ class ArchiveSnapshot:
         ]
 
     def complete_from_ms(self) -> int:
-        """Earlier records have expired from both the archive and the topic; 0 if none have."""
-        return max((gap.end_ms for gap in self._unfilled([Gap(0, self._archive_from_ms(), "expired")])), default=0)
+        """Earlier records have expired from both the archive and the topic; 0 if none have.
+
+        The topic never had loaded rows, so it cannot make up for them.
+        """
+        from_ms = self._archive_from_ms()
+        loads = (item for item in self.journal.in_effect if item.action == "load" and item.added)
+        ends_ms = [min(item.end_ms, from_ms) for item in loads if item.start_ms < from_ms]
+        return max([0, *ends_ms, *(gap.end_ms for gap in self._unfilled([Gap(0, from_ms, "expired")]))])
 
     def last_states(self) -> list[pa.Table] | None:
         """The last rows of each key before `complete_from_ms`; None unless all were kept."""

@@ -135,6 +135,7 @@ class DeviceTable:
         """Follow the configuration, and drop the devices of removed stages."""
         if spec is None or spec is self._spec:
             return
+        self._follow_renames(spec)
         self._spec = spec
         self._labels.clear()
         self._shared_topics.clear()
@@ -145,6 +146,15 @@ class DeviceTable:
             else:
                 del self.stages[name]
                 self._is_changed = True
+
+    def _follow_renames(self, spec: PlatformSpec) -> None:
+        """A stage with `formerly` continues its session, so a device that reports only changes does not send again."""
+        former_names = {_position_name(name, self._spec): name for name in self.stages if name not in spec.units}
+        for name in spec.units.keys() - self.stages.keys() if former_names else ():
+            if (former := former_names.pop(_position_name(name, spec), None)) is not None:
+                self.stages[name] = self.stages.pop(former)
+                self._is_changed = True
+                self.needs_snapshot.set()
 
     def update(self, name: str, update: DeviceUpdate) -> int:
         """Apply a stage's update unless an earlier one is missing. Returns the highest number received."""
@@ -277,6 +287,11 @@ class DeviceTable:
             silence_rules=[rule for rule in rules if rule.silent_s and rule.notifies and not rule.by],
             has_summary_alert=unit.stage.edition < 2,
         )
+
+
+def _position_name(name: str, spec: PlatformSpec) -> str:
+    unit = spec.units.get(name)
+    return unit.stage.position_name(*split_app(name)) if unit and unit.stage else ".".join(split_app(name))
 
 
 def _value_prefix(stage: str) -> str:

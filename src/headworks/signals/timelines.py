@@ -243,11 +243,9 @@ def _timings(live: dict[_Source, list[Enrolment]], loads: dict[_Source, list[Enr
 
 
 def _outages(live: dict[_Source, list[Enrolment]], loaded: Sequence[Span]) -> list[Outage]:
-    """The time between two loads is no outage, because the end of an export is not marked."""
     spans = sorted((span for item in live.items() for span in _enrolled_spans(*item)), key=attrgetter("start_ms"))
-    outages, until_ms = list[Outage](), spans[0].start_ms if spans else NEVER_MS
-    if loaded and (loaded_ms := max(span.end_ms for span in loaded)) < until_ms:
-        outages.append(Outage(loaded_ms, until_ms, is_presumed=True, follows_load=True))
+    until_ms = spans[0].start_ms if spans else NEVER_MS
+    outages = list(_after_loads(loaded, until_ms))
     for span in spans:
         if span.start_ms > until_ms:
             outages.append(Outage(until_ms, span.start_ms, resumes=span.recovery != "none"))
@@ -256,6 +254,15 @@ def _outages(live: dict[_Source, list[Enrolment]], loaded: Sequence[Span]) -> li
         is_open = any(source.recorded.is_open and source.spans[-1].end_ms == until_ms for source in live)
         outages.append(Outage(until_ms, NEVER_MS, is_presumed=is_open))
     return outages
+
+
+def _after_loads(loaded: Sequence[Span], collected_ms: int) -> Iterator[Outage]:
+    """The time that no load covers, until a source takes over. Consecutive loads have been joined into one span."""
+    until_ms = None
+    for span in (*sorted(loaded, key=attrgetter("start_ms")), Span(NEVER_MS, NEVER_MS)):
+        if until_ms is not None and until_ms < (end_ms := min(span.start_ms, collected_ms)):
+            yield Outage(until_ms, end_ms, is_presumed=True, follows_load=True)
+        until_ms = max(span.end_ms, span.end_ms if until_ms is None else until_ms)
 
 
 def _enrolled_spans(source: _Source, entries: Sequence[Enrolment]) -> Iterator[Span]:

@@ -138,14 +138,15 @@ def test_an_inclusive_end_is_reported(tmp_path):
         (MOVED, MOVED.replace(",B,", ",C,"), "m2 in the finished periods from 2026-02-10 06:00"),
         (BEFORE, "m2,10.0.0.2,A,2026-02-01,\n", "m2 in the finished periods before 2026-02-01"),
         (BEFORE, "m2,10.0.0.9,A,,\n", ""),
-        (BEFORE, RETIRED, ""),
-        (BEFORE, MOVED, ""),
-        (BEFORE, ADDED, ""),
+        (BEFORE, RETIRED, "m2 in the finished periods from 2026-02-"),
+        (BEFORE, MOVED, "m2 in the finished periods from 2026-02-10 06:00"),
+        (BEFORE, ADDED, "m3 in the finished periods from 2026-02-"),
     ],
 )
 def test_a_plan_names_the_finished_periods_that_change(tmp_path, layout, old, new, warning):
     planned = plan(configured(tmp_path, old, layout).spec, configured(tmp_path, new, layout).spec)
     text = "\n".join(plan_lines(planned, Display(0)))
+    assert "dated_rows" not in text
     if warning and (layout, warning[:2]) != ("hosts", "m3"):  # a stage's new device is not expected in the past
         assert f"the report energy changes for {warning}" in text and "only platform settings" not in text
     else:

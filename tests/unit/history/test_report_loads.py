@@ -104,6 +104,11 @@ def test_a_load_warns_of_outages_that_it_may_hide(history, options, warning):
     assert any(warning in text for text in load(history, content, key="a", **options)[0].warnings)
 
 
+def test_a_load_warns_of_qualities_that_it_does_not_know(history):
+    content = "time,v,quality\n@00:00,1,Good\n@01:00,9999,Kaputt\n@02:00,9999,Device Failure\n"
+    assert any("(Kaputt) all count as good" in text for text in load(history, content, key="a")[0].warnings)
+
+
 @pytest.mark.parametrize(
     ("options", "reason"),
     [({"good": ("god",), "quality_column": "q"}, "no reading matches"), ({"good": ("1",)}, "unknown")],

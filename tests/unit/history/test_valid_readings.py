@@ -16,8 +16,10 @@ from headworks.history.reports.computing import Expiry, History, compute
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.readings import StoredDays
 from headworks.model.cluster.origin import NODE_HEADER
+from headworks.model.stage.positions import Position
 from headworks.signals.labels import TopicLabels
 from headworks.stage.transforms.fields import Interpreter
+from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
 from support.history import START_MS, at, row, rows_of
 from support.reports import DAY, HOUR, MINUTE, MemoryCache, measure, objects, report_of
@@ -71,6 +73,13 @@ def test_an_invalid_reading_ends_a_value(history, edition, invalid):
 def test_a_message_without_the_field_ends_nothing(history):
     history.archive(reading(0, v=10), reading(6, rssi="unavailable", battery=3), reading(7, v=None, battery=3))
     assert cells(history, measure("integral")) == [(240, 1, "")]
+
+
+def test_a_bad_record_of_another_kind_of_device_adds_no_row(history):
+    history.archive(reading(0, v=1), reading(3, "thermometer", celsius=99, quality="Bad"))
+    history.archive(reading(3, "broken", v=0, quality="Bad"))
+    rows = objects(result_of(history, measure("time_in")).cells)
+    assert [(cell["key"], cell["coverage"]) for cell in rows] == [("a", 1), ("broken", 0)]
 
 
 def test_fields_mark_the_values_that_they_turn_into_null():
@@ -156,6 +165,13 @@ def test_a_repeated_event_is_noted(history):
     assert "--deduplicate" in result_of(history, measure("sum")).warnings[-1]
 
 
+def test_queued_events_share_their_time_without_being_copies(history):
+    queued = [Record(b"a", b'{"v":25}', (("hw-queued", b"9000"),), START_MS)] * 20
+    history.stage.write(queued, {0: Position(0, id_of(history.cluster, history.topic)[0])})
+    history.stage.flush()
+    assert cells(history, measure("sum")) == [(500, 1, "")]
+
+
 @pytest.mark.parametrize("jitter_ms", [-2000, 0, 2000])
 def test_a_total_that_is_stamped_at_its_end_belongs_to_the_earlier_period(history, jitter_ms):
     history.archive(*(item | {"time": item["time"] + jitter_ms} for item in quarters(range(-3, 200), value=1)))
@@ -199,6 +215,15 @@ def test_retention_keeps_the_last_state_of_each_signal(fans):
     kept = [(item["key"], (item["time"] - START_MS) // DAY) for rows in states_of(fans) for item in rows_of(rows)]
     assert sorted(kept) == [("fan-1", 1), ("fan-1", 2), ("fan-2", 3)]
     assert cells(fans, measure("time_in", '"on"'), (1, 2)) == []
+
+
+def test_retention_keeps_the_last_state_of_loaded_rows(history):
+    history.archive(row("other", 19, rssi=1))
+    history.load(
+        row("fan-1", 1, on=True), row("fan-2", 3, on=False), row("fan-2", 17, on=True), row("fan-2", 18, on=False)
+    )
+    history.maintain("retention=10d")
+    assert states_of(history) and run_hours(history) == (192, 1)
 
 
 def states_of(history):

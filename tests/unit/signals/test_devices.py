@@ -17,6 +17,7 @@ from headworks.stage.signals.feed import DeviceFeed
 from headworks.streams.log.record_batch import Record
 from headworks.system.api.forwarding.node_responses import Marks
 from headworks.system.api.signals.devices import Devices
+from support.config import loaded_from
 
 
 def filled(directory: Path, *pairs: tuple[str, bytes], source: str = "mqtt") -> tuple[DeviceFeed, DeviceTable]:
@@ -54,6 +55,18 @@ def test_payloads_become_readings(tmp_path: Path, value: bytes, expected: list[A
 def test_fields_from_different_messages_keep_their_own_times(tmp_path: Path) -> None:
     (device,) = devices(filled(tmp_path, ("pump", b'{"a":1}'), ("pump", b'{"a":2,"b":2}'), ("pump", b'{"a":3}'))[1])
     assert [(item.field, item.value, item.at) for item in device.readings] == [("a", 3, 3), ("b", 2, 2)]
+
+
+def test_a_renamed_stage_keeps_its_devices(tmp_path: Path) -> None:
+    def spec_with(stage: str) -> PlatformSpec:
+        return loaded_from(tmp_path, f"platform: p\nstages:\n  {stage}, from: 'mqtt://hub/#', to: readings}}").spec
+
+    _, table = filled(tmp_path, ("switch", b"true"))
+    for stage in ("in: {device_interval: changes", "second: {formerly: in", "third: {formerly: in"):
+        table.configure(spec_with(stage))
+        assert [(device.stage, device.key) for device in devices(table)] == [(f"main/{stage.split(':')[0]}", "switch")]
+    table.configure(spec_with("other: {device_interval: changes"))
+    assert not devices(table)
 
 
 def test_devices_are_filtered_and_paginated_across_nodes(tmp_path: Path) -> None:

@@ -100,6 +100,12 @@ def test_a_load_has_its_own_kind_and_ends_its_last_value():
     assert valid(loaded, 10, 100, lifetime=Lifetime()) == [(10, 100)]
 
 
+def test_a_loaded_value_is_not_held_until_a_much_later_load():
+    loads = [spans((0, 60), (6000, 6060), is_load=True)]
+    assert valid(loads, 10, 6010) == [(10, 60)]
+    assert valid(loads, 6010) == [(6010, 6060)]
+
+
 def test_a_gap_in_the_history_ends_a_value():
     assert valid([], 10, 100, gap_edges=(40, 50)) == [(10, 40)]
 
@@ -117,6 +123,8 @@ def test_the_fingerprint_of_a_finished_period_ignores_later_spans():
     ("texts", "quality"),
     [
         (["bad", "Bad", "BAD", "BadNotConnected", "Bad_Stale", "bad (timeout)", "Comm Failure", "invalid"], "bad"),
+        (["Device Failure", "SENSOR_FAILURE", "Out of Service", "Config Error", "Last Known Value"], "bad"),
+        (["Sensor Not Accurate", "EU Units Exceeded", "Sub-Normal"], "uncertain"),
         (["uncertain", "UncertainLastUsableValue", "Questionable"], "uncertain"),
         (["good", "Good", "GoodLocalOverride", "badge", "", None, 0, 192], "good"),
     ],

@@ -1,7 +1,7 @@
 """Marks the edits of lists and selections that change what a report says about the past.
 
-Totals are computed on request from the current lists, so removing a meter removes it from January too. An edit that
-only takes effect at a date which it adds to a list is intended, and is not marked.
+Totals are computed on request from the current lists, so removing a meter removes it from January too. A dated edit
+changes only the periods after its date, and is marked too if that is in the past, because it may be mistyped.
 """
 
 from __future__ import annotations
@@ -84,9 +84,8 @@ def _effect(before: ReportSpec, after: ReportSpec, old: Grouping, new: Grouping)
 def _changed_parts(key: str, old: Grouping, new: Grouping) -> Iterator[range]:
     old_edges, new_edges = set(old.edges_of(key)), set(new.edges_of(key))
     is_new_device = bool(old.known) and key not in old.known
-    intended_ms = min(new_edges - old_edges, default=ALWAYS.stop) if old_edges <= new_edges else ALWAYS.stop
     for start_ms, end_ms in pairwise(sorted({ALWAYS.start, *old_edges, *new_edges, ALWAYS.stop})):
-        if start_ms >= min(intended_ms, time.time() * 1000):
+        if start_ms >= time.time() * 1000:
             return
         treatment = new.treatment(key, start_ms)
         if is_new_device and not (treatment and key in new.listed):  # it has no earlier readings

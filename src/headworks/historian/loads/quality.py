@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pyarrow as pa
 
 from headworks.errors import Refused
-from headworks.model.signals.device_values import NUMERIC, example
+from headworks.model.signals.device_values import example
 from headworks.model.signals.validity import Quality, is_outage_marker, quality_named
 
 CODES_MAX = 5  # in a message
@@ -23,8 +23,8 @@ class QualityColumn:
 
     def __init__(self, name: str, good: Sequence[str]) -> None:
         self.name, self._good = name, set(map(_code, good))
-        self._seen = set[str]()  # a few of the numeric codes, or with `good`, of the other qualities
-        self._has_good = False
+        self._seen = set[str]()  # a few of the codes and unknown words, or with `good`, of the other qualities
+        self._has_good = self._has_known_good = False
 
     def rate(self, texts: pa.Array) -> pa.Array:
         """The `Quality` of each cell."""
@@ -37,7 +37,8 @@ class QualityColumn:
         if _code(text) in self._good:
             self._has_good = True
             return "uncertain" if quality_named(text) == "uncertain" else "good"
-        if len(self._seen) < CODES_MAX and (self._good or NUMERIC.fullmatch(text)):
+        self._has_known_good |= means_good(text)
+        if len(self._seen) < CODES_MAX and (self._good or not _is_known(text)):
             self._seen.add(text)
         return "bad" if self._good or is_outage_marker(text) else quality_named(text)
 
@@ -51,10 +52,14 @@ class QualityColumn:
     @property
     def warning(self) -> str:
         """Empty unless codes may have been misjudged."""
-        if self._good or len(self._seen) < 2:
+        if self._good or len(self._seen) + self._has_known_good < 2:
             return ""
         codes = ", ".join(sorted(self._seen))
         return f"the codes in {example(self.name)} ({codes}) all count as good; name the good ones with --good"
+
+
+def _is_known(text: str) -> bool:
+    return means_good(text) or quality_named(text) != "good" or is_outage_marker(text)
 
 
 def _code(text: str) -> str:

@@ -63,6 +63,13 @@ def has_invalid(rows: pa.Table, fields: Collection[str]) -> pa.Array:
     return reduce(pc.or_, masks, pa.repeat(False, len(rows)))
 
 
+def has_header(rows: pa.Table, name: str) -> pa.Array:
+    """Whether each row's record had this header."""
+    if "headers" not in rows.column_names or rows["headers"].type != pa.string():
+        return pa.repeat(False, len(rows))
+    return pc.match_substring(rows["headers"], f'"{name}":').fill_null(False)
+
+
 def _quality_column(rows: pa.Table) -> pa.ChunkedArray | None:
     fields = (field for field in rows.schema if field.name.lower() == QUALITY and field.type == pa.string())
     return next((rows[field.name] for field in fields), None)

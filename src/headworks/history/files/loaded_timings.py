@@ -81,7 +81,11 @@ def bounded(periods: Iterable[LoadedPeriod]) -> list[LoadedPeriod]:
             joined.append(period)
     while len(joined) > PERIODS_MAX:
         pairs = enumerate(pairwise(joined))
-        gaps = [(new.start_ms - old.end_ms, at) for at, (old, new) in pairs if old.interval_ms == new.interval_ms]
+        gaps = [
+            (new.start_ms - old.end_ms, at)
+            for at, (old, new) in pairs
+            if old.interval_ms == new.interval_ms != ON_CHANGE_MS  # a value would be held across the gap
+        ]
         if gaps:
             _, index = min(gaps)
             following = joined.pop(index + 1)

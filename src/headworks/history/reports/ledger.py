@@ -97,7 +97,7 @@ class Ledger:
             if (grid := self._grid.within(period)) is None:
                 continue
             totals_for = partial(self._totals_for, number, name, labels, {})
-            membership = Membership(name, name in self.grouping.listed, totals_for)
+            membership = Membership(name, name in self.grouping.listed, totals_for, self._summaries.is_polled(name))
             arguments = measure, grid, membership, self._summaries.timeline(key)
             if measure.kind == "increase":
                 yield CounterSeries(*arguments, partial(self._summaries.readings_of, number))

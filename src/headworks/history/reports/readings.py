@@ -1,6 +1,7 @@
 """Evaluates the measures of a report for each row of a day, and sorts the results by key and time.
 
-A value is a finite number, NaN for a bad reading, or null if the row says nothing about the measure.
+A value is a finite number, NaN for a bad reading, or null if the row says nothing about the measure. It is infinite
+for a bad record without the measure's fields, which the device may not have at all.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from headworks.history.database import CHUNK_BYTES, RowDatabase, expression, ide
 from headworks.history.files.day_files import ORDER, day_numbers
 from headworks.history.files.external_sort import FAN_IN, merged_runs, regrouped, sorted_tables
 from headworks.history.files.file_names import DAY_MS
-from headworks.history.files.invalid_rows import has_invalid, has_quality, is_void, trace_columns
+from headworks.history.files.invalid_rows import has_header, has_invalid, has_quality, is_void, trace_columns
 from headworks.history.files.row_groups import ANY_KEY, row_groups, within
 from headworks.history.files.series_keys import origins, series_keys
 from headworks.history.files.storage import StoredFile
@@ -31,9 +32,10 @@ from headworks.history.snapshot import ArchiveSnapshot
 from headworks.model.cluster.origin import NODE_LABEL
 from headworks.model.history.reports import MeasureSpec
 from headworks.model.signals.validity import QUALITY
+from headworks.records.event_order import QUEUED_HEADER
 
 LABELS = "labels"  # the column with a JSON array of the label fields; those of the measures are numbered
-UNCERTAIN = "uncertain"
+UNCERTAIN, QUEUED = "uncertain", "queued"
 _ORIGIN, _BAD, _VOID = "headworks.origin", "headworks.bad", "headworks.void"
 _VOLATILE = re.compile(r"now|today|ago|random|uuid(v[47])?|(gen_random|current|get_current|transaction)_.*")
 
@@ -191,6 +193,7 @@ class Readings:
             if self._has_node_label:
                 columns[_ORIGIN] = origins(rows)
             values = self._evaluated(pa.table(columns)).append_column(UNCERTAIN, has_quality(rows, "uncertain"))
+            values = values.append_column(QUEUED, has_header(rows, QUEUED_HEADER))
             values = values.add_column(0, "time", rows["time"].cast(pa.int64()))
             yield values.add_column(0, "key", series_keys(rows, per_node=self.per_node))
 
@@ -227,8 +230,9 @@ def _value_sql(measure: MeasureSpec, invalid_column: str, *, tests_quality: bool
         number = f"case when typeof({given}) = 'BOOLEAN' then {number} when {given} is not null then 1 end"
     value = f"({number} <> 0)::double" if measure.kind in ("time_in", "starts") else number
     is_usable = f"isfinite({number})" if tests_quality else f"isfinite({number}) and not {identifier(_VOID)}"
-    is_bad = f"{given} is not null or {identifier(_BAD)} or {identifier(invalid_column)}"
-    return f"case when {is_usable} then {value} when {is_bad} then 'nan'::double end"
+    is_bad = f"{given} is not null or {identifier(invalid_column)}"
+    fallback = f"when {is_bad} then 'nan'::double when {identifier(_BAD)} then 'inf'::double"
+    return f"case when {is_usable} then {value} {fallback} end"
 
 
 def _invalid(measure: MeasureSpec, error: Exception) -> Refused:

@@ -27,6 +27,7 @@ class Membership(NamedTuple):
     key: str
     is_listed: bool
     totals_for: Callable[[str | None], Totals | None]
+    is_polled: bool = False
 
 
 class Series:
@@ -68,7 +69,8 @@ class Series:
 
     def _add(self, run: Run) -> None:
         slot = self._grid.slot_at(run.first_ms)
-        if run.first is not None and slot is not None and run.first_ms >= self._expected_until_ms:
+        has_signal = run.first is not None and (run.doubt != "foreign" or self._membership.is_polled)
+        if has_signal and slot is not None and run.first_ms >= self._expected_until_ms:
             start_ms, end_ms = self._grid.period_at(run.first_ms)
             self._advance(max(start_ms, self._expected_until_ms))
             self._relabel(run.labels)
@@ -131,7 +133,7 @@ class Series:
     def _count_sparse(self, totals: Totals, run: Run) -> None:
         """Tell a `hold` that is too short from an outage."""
         interval_ms = run.first_ms - self._good_ms
-        is_sparse = run.first_ms == run.last_ms and self._measure.hold_ms < interval_ms <= MEMORY_MS
+        is_sparse = run.first_ms == run.last_ms and self._lifetime.hold_ms < interval_ms <= MEMORY_MS
         self._sparse_count = self._sparse_count + 1 if is_sparse and not self._measure.interval_s else 0
         if self._sparse_count == SPARSE_READINGS:
             totals.sparse = totals.sparse or (self._membership.key, interval_ms)

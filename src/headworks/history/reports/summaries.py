@@ -26,6 +26,7 @@ from headworks.history.reports.lifetimes import centre_offset_ms, run_gap_ms_max
 from headworks.history.reports.periods import MINUTE_MS
 from headworks.history.reports.readings import (
     LABELS,
+    QUEUED,
     UNCERTAIN,
     KeyFilter,
     Readings,
@@ -40,7 +41,7 @@ from headworks.signals.timelines import MEMORY_MS, Timeline, Timelines
 CACHED_RUNS_MAX = 250_000  # of one day
 REREAD_DAYS_MAX = 4
 _AGGREGATES: dict[MeasureKind, str] = {"min": "min", "max": "max", "increase": "max"}  # the others are sums
-Doubt = Literal["", "uncertain", "repeated"]
+Doubt = Literal["", "uncertain", "repeated", "foreign"]  # the last is a bad record without the measure's fields
 
 
 class Run(NamedTuple):
@@ -91,12 +92,16 @@ class Summaries:
     ) -> None:
         self._measures, self._days, self._readings, self._keys = measures, days, readings, keys
         self._cache, self._identity = cache, hashlib.sha256(msgspec.msgpack.encode(identity)).digest()
-        self._timelines = timelines
+        self._timelines, self._polled_keys = timelines, frozenset(timelines.null_marking_keys)
         self._values_of = lru_cache(REREAD_DAYS_MAX)(self._read_key)
 
     def timeline(self, series_key: str) -> Timeline:
         """The outages and timings of a series."""
         return self._timelines.of(record_key(series_key), origin_of(series_key) if self._readings.per_node else None)
+
+    def is_polled(self, key: str) -> bool:
+        """Whether a device's failed readings have all its fields, as nulls."""
+        return key in self._polled_keys
 
     def of_states(self, tables: Iterable[pa.Table]) -> Iterator[Summary]:
         """A run for each of the last readings that have expired."""
@@ -181,13 +186,16 @@ def _dividers(day: range, edges: Sequence[int], measure: MeasureSpec, timeline: 
 def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], slots: pa.Array, dividers: _DividersOf) -> Summary:
     keys, times = rows["key"].combine_chunks(), rows["time"].combine_chunks()
     common = {"key": keys, "time": times, "key_number": _numbered(_changes(keys)), "slot": slots}
-    common[UNCERTAIN] = rows[UNCERTAIN].combine_chunks()
+    common |= {name: rows[name].combine_chunks() for name in (UNCERTAIN, QUEUED)}
     if LABELS in rows.column_names:
         common[LABELS] = rows[LABELS].combine_chunks()
     instants = pc.or_(_changes(common["key_number"]), _changes(times))
     summary = Summary()
     for number, measure in enumerate(measures):
-        readings = pa.table(common | {"value": rows[str(number)].combine_chunks()})
+        values = rows[str(number)].combine_chunks()
+        is_foreign = pc.is_inf(values).fill_null(False)
+        values = pc.if_else(is_foreign, math.nan, values) if is_foreign.true_count else values
+        readings = pa.table(common | {"value": values, "foreign": is_foreign})
         if instants.false_count and measure.kind == "increase":  # otherwise the last to arrive is the current one
             order = [(name, "ascending") for name in ("instant", "value", UNCERTAIN)]
             order += [(LABELS, "ascending")] if LABELS in common else []
@@ -247,11 +255,16 @@ def _runs(columns: dict[str, pa.Array], measure: MeasureSpec, dividers: _Divider
 
 
 def _doubts(columns: dict[str, pa.Array], before: pa.Array, elapsed_ms: pa.Array, measure: MeasureSpec) -> pa.Array:
-    """The position of each reading's `Doubt`. An event is repeated if its time and value are."""
-    doubts, values = columns[UNCERTAIN].cast(pa.int8()), columns["value"]
+    """The position of each reading's `Doubt`. An event is repeated if its time and value are.
+
+    The messages that a broker has queued all get the time at which they arrive, so they are exempt.
+    """
+    values = columns["value"]
+    doubts = pc.if_else(columns["foreign"], pa.scalar(3, pa.int8()), columns[UNCERTAIN].cast(pa.int8()))
     if not measure.counts_events:
         return doubts
-    is_repeated = pc.and_not(pc.equal(elapsed_ms, 0), _changes(columns["key_number"]))
+    is_repeated = pc.and_not(pc.equal(elapsed_ms, 0), pc.or_(_changes(columns["key_number"]), columns[QUEUED]))
+    is_repeated = pc.and_not(is_repeated, pc.is_nan(values))
     if not measure.interval_s:
         is_repeated = pc.and_(is_repeated, pc.and_(pc.equal(values, before), pc.not_equal(values, 0.0)))
     return pc.if_else(is_repeated.fill_null(False), pa.scalar(2, pa.int8()), doubts)

@@ -30,7 +30,8 @@ _NOTE_WARNINGS: dict[tuple[NoteKind, ...], str] = {
     COUNTER_GUESSES: "a counter needed a guess in {}",
     ("uncertain",): "uncertain readings count in {}",
     ("unknown",): "the interval of a signal is unknown in {}, so an outage may be overlooked; set `hold` in the report",
-    ("repeated",): "a repeated reading counts twice in {}; `hw topic correct --deduplicate` removes copies",
+    ("repeated",): "readings with the same time and value count in {}; if they are copies and not separate events, "
+    "remove them with `hw topic correct --deduplicate`",
     ("skipped",): "the total of an interval is missing from {}",
     ("straddling",): "the interval of a total spans several periods in {}; choose longer periods",
 }

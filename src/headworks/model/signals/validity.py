@@ -1,7 +1,6 @@
 """The kinds of signals, and which readings are valid. Pure. Read next: `headworks/signals/`.
 
-These definitions are in `model/` because the SQL of stages needs them too. Each pattern is valid in Python, DuckDB and
-Arrow, so that rows and columns are judged alike.
+These definitions are in `model/` because the SQL of stages needs them too.
 """
 
 from __future__ import annotations
@@ -26,11 +25,20 @@ Recovery = Literal["none", "values", "history"]
 
 # A word may be followed by a cause, as in `BadNotConnected`, `Bad_Stale` and `bad (timeout)`, but not in `badge`.
 _CAUSE = r"([^a-z].*)?"
-BAD_PATTERN = rf"^\s*(?i:bad|invalid|error|fault|failed|stale|offline|not connected|comm fail(ure)?){_CAUSE}$"
-UNCERTAIN_PATTERN = rf"^\s*(?i:uncertain|questionable|suspect|doubtful){_CAUSE}$"
+_BAD_WORDS = (
+    "bad|invalid|error|fault|failed|stale|offline"
+    "|not.?connected|out.?of.?service|last.?known.?value|waiting.?for.?initial.?data"  # the names in OPC DA
+    "|(comm|communication|device|sensor).?fail(ure)?|config(uration)?.?error"
+)
+_UNCERTAIN_WORDS = (
+    "uncertain|questionable|suspect|doubtful"
+    "|last.?usable.?value|sensor.?not.?accurate|sub.?normal|(eu|egu|engineering).?(units.?)?exceeded"
+)
 # What devices and historians write in place of a value while they have none. In lower case.
 OUTAGE_MARKERS = PLACEHOLDERS | {"bad", "bad input", "comm fail", "i/o timeout", "intf shut", "no data", "scan off"}
-_BAD, _UNCERTAIN = re.compile(BAD_PATTERN), re.compile(UNCERTAIN_PATTERN)
+BAD_PATTERN = rf"^\s*(?i:{_BAD_WORDS}){_CAUSE}$"  # also valid in Arrow
+_BAD = re.compile(BAD_PATTERN)
+_UNCERTAIN = re.compile(rf"\s*(?i:{_UNCERTAIN_WORDS}){_CAUSE}$")
 _QUALITY_CHARS_MAX = 200
 _Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e10)]
 
