@@ -10,6 +10,8 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from functools import partial
+from itertools import combinations
+from math import inf
 from pathlib import Path
 from typing import TypeVar
 
@@ -22,6 +24,7 @@ from headworks.model.cluster.assignments import ClusterApp
 from headworks.model.cluster.placement import NodeChoice
 from headworks.model.scheduling.triggers import Hours, Window
 from headworks.model.specs import Ready, UnitSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.model.state import Request
 from headworks.names import instance_of, unit_of
 from support.releases import SMOKE, release, service
@@ -43,6 +46,8 @@ class Scenario:
         self.started_at = world.now
         self.commits = Counter[str]()
         self.more: list[UnitSpec] = []  # units to add to the next release
+        self.place = WORKERS  # of `ems` in the next release
+        self.cut = ""  # the node that loses power
         second = int(world.wall) % 86_400
         self._hours = Hours(Window(start=(second, second + OPENS_S), stop=(second + CLOSES_S, second + 3000)))
 
@@ -58,7 +63,7 @@ class Scenario:
 
     def units(self, *, has_hours: bool) -> list[UnitSpec]:
         common = {"smoke": SMOKE, "ready": Ready("spawned"), "healthy_for_s": 1.0}
-        ems = service("ems", 1, node=WORKERS, **common)
+        ems = service("ems", 1, node=self.place, **common)
         return [
             replace(ems, triggers=(self._hours,)) if has_hours else ems,
             service("writer", 1, node=WORKERS, exclusive=True, lease_s=6.0, **common),
@@ -66,8 +71,8 @@ class Scenario:
             *self.more,
         ]
 
-    async def deploy(self, number: int, *, has_hours: bool = False, wait_s: float = 200.0) -> Request:
-        deployed = release(number, self.units(has_hours=has_hours))
+    async def deploy(self, number: int, *, has_hours: bool = False, wait_s: float = 200.0, only: str = "") -> Request:
+        deployed = release(number, [unit for unit in self.units(has_hours=has_hours) if only in ("", unit.name)])
         self.builds.releases[deployed.name] = deployed
         self.first.install(deployed)
         _, desired = await self.first.apps.deploy(deployed, "ada")
@@ -83,7 +88,7 @@ class Scenario:
                 self.world.later(0.0, node.power_off)
                 self.world.later(OFF_S, node.power_on)
 
-        self.builds.on_commit = count
+        self.builds.on_commit, self.cut = count, name
 
     def running(self) -> list[tuple[str, str, str]]:
         """The unit, node and release of each live process."""
@@ -102,6 +107,16 @@ class Scenario:
     def failed_first_runs(self, node: str) -> list[str]:
         return [fault.id for fault in first_run_faults(self.world.nodes[node].system.state)]
 
+    def overlaps(self, unit: str = "shop/ems") -> list[str]:
+        """The instances that have ever run on two nodes at once. A node that reboots resumes its old assignment."""
+        processes = (item for item in self.world.processes if unit_of(instance_of(item.run)) == unit)
+        return [
+            f"{instance_of(one.run)} ran as {one.release} on {one.node} and as {other.release} on {other.node}"
+            for one, other in combinations((item for item in processes if item.node != self.cut), 2)
+            if one.node != other.node and instance_of(one.run) == instance_of(other.run)
+            if max(one.started_at, other.started_at) < min(one.ended_at or inf, other.ended_at or inf)
+        ]
+
     def violations(self, expected: str) -> list[str]:
         running = self.running()
         counts = Counter(unit for unit, _, _ in running)
@@ -113,7 +128,7 @@ class Scenario:
         return found + self.faults() + self.untested()
 
 
-def simulate(root: Path, script: Callable[[Scenario], Awaitable[T]]) -> T:
+def simulate(root: Path, script: Callable[[Scenario], Awaitable[T]], stops_in_s: float = 0.05) -> T:
     async def run() -> T:
         scenario = Scenario(world, builds)
         await world.admit()
@@ -123,7 +138,7 @@ def simulate(root: Path, script: Callable[[Scenario], Awaitable[T]]) -> T:
         return await script(scenario)
 
     with simulated_time() as loop:
-        builds, behaviours = Builds(root), defaultdict(lambda: Behaviour(lambda _: 1e9))
+        builds, behaviours = Builds(root), defaultdict(lambda: Behaviour(lambda _: 1e9, stops_in_s=stops_in_s))
         world = World(0, {}, behaviours, loop, system_type=partial(DeployingSystem, builds))
         result = loop.run_until_complete(run())
     assert world.errors == []
@@ -140,13 +155,66 @@ def test_a_power_cut_at_any_step_leaves_one_tested_copy(tmp_path: Path, is_good:
         scenario.cut_power(node, step)
         await scenario.deploy(2, has_hours=has_hours)
         await scenario.until(OPENS_S + OFF_S + 40)
-        return scenario.commits, scenario.violations("1.2" if is_good else "1.1")
+        return scenario.commits, scenario.violations("1.2" if is_good else "1.1") + scenario.overlaps()
 
     commits, violations = simulate(tmp_path / "undisturbed", partial(script, "", 0))
     assert violations == []
     cuts = [(node, step) for node in WORKERS.names for step in range(1, commits[node] + 1)][STRIDE // 2 :: STRIDE]
     results = {cut: simulate(tmp_path / "-".join(map(str, cut)), partial(script, *cut))[1] for cut in cuts}
     assert cuts and {cut: violations for cut, violations in results.items() if violations} == {}
+
+
+@pytest.mark.parametrize("crowded", WORKERS.names)
+@pytest.mark.parametrize("is_good", [True, False])
+def test_a_release_keeps_single_instances_on_their_node(tmp_path: Path, is_good: bool, crowded: str) -> None:
+    async def script(scenario: Scenario) -> None:
+        (other,) = set(WORKERS.names) - {crowded}
+        await scenario.first.apps.drain(other, draining=True)
+        await asyncio.sleep(5)
+        await scenario.deploy(1)
+        await scenario.first.apps.drain(other, draining=False)
+        await asyncio.sleep(20)
+        scenario.builds.wrong = set() if is_good else {("1.2", name, "shop/ems") for name in WORKERS.names}
+        await scenario.deploy(2)
+        await asyncio.sleep(20)
+        assert scenario.overlaps() + scenario.violations("1.2" if is_good else "1.1") == []
+        assert scenario.host_of("ems") == scenario.host_of("writer") == crowded
+
+    simulate(tmp_path, script)
+
+
+@pytest.mark.parametrize(("old", "new"), [("n2", "n3"), ("n3", "n2")])
+@pytest.mark.parametrize("failing", ["", "ems", "agent on n2", "agent on n3"])
+def test_an_instance_that_a_release_moves_stops_first(tmp_path: Path, old: str, new: str, failing: str) -> None:
+    async def script(scenario: Scenario) -> None:
+        stage = service(
+            "clean", 1, instances=2, smoke=SMOKE, ready=Ready("spawned"), stage=StageSpec("raw", ("clean",))
+        )
+        for number, node in enumerate((old, new), 1):
+            scenario.place = NodeChoice(names=(node,))
+            scenario.more = [replace(stage, node=scenario.place)]
+            await scenario.deploy(number)
+            unit, _, at = failing.partition(" on ")
+            scenario.builds.wrong = {("1.2", at or new, f"shop/{unit}")}
+        await asyncio.sleep(60)
+        assert scenario.overlaps() + scenario.overlaps("shop/clean") == []
+        assert scenario.violations("1.1" if failing else "1.2") == []
+        hosts = [node for unit, node, _ in scenario.running() if unit in ("shop/ems", "shop/clean")]
+        assert hosts == [old if failing else new] * 3
+
+    simulate(tmp_path, script, stops_in_s=3.0)
+
+
+def test_a_node_whose_first_release_fails_stops_its_copy_before_the_old_node_resumes(tmp_path: Path) -> None:
+    async def script(scenario: Scenario) -> None:
+        scenario.builds.wrong = {("1.2", "n3", "shop/ems")}
+        for number, node in enumerate(WORKERS.names, 1):
+            scenario.place = NodeChoice(names=(node,))
+            await scenario.deploy(number, only="ems")
+        await asyncio.sleep(20)
+        assert scenario.overlaps() == [] and scenario.running() == [("shop/ems", "n2", "1.1")]
+
+    simulate(tmp_path, script, stops_in_s=3.0)
 
 
 def test_a_service_that_moves_before_its_hours_is_tested_on_its_new_node(tmp_path: Path) -> None:

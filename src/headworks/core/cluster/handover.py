@@ -3,7 +3,7 @@
 `placement.py` decides where each instance belongs. A moving instance starts on its new node first, and leaves the old
 one once it has been ready. A singleton leaves first, and its lease determines when the new node may start it. During a
 rollout, each node switches to its new assignment in turn; until then it keeps its instances, and only takes over those
-of failed nodes.
+of failed nodes. Stages and single instances that move during a rollout stop first (`stop_first.py`).
 
 Called by `leader.py`.
 """
@@ -16,6 +16,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from headworks.core.cluster.releases import ROLLBACK_SUFFIX
+from headworks.core.cluster.stop_first import old_copies, overlaps, stops_first
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster
 from headworks.model.cluster.assignments import AppAssignment, AppReport, ClusterApp, NodeAssignment, PlacedUnit, Units
 from headworks.model.cluster.placement import Here, is_placed_singly
@@ -66,7 +67,7 @@ class Handover:
 
     def __init__(self, cluster: Cluster, apps: Mapping[str, ClusterApp], placed: Placed, now: float) -> None:
         self.cluster, self.apps, self.placed, self.now = cluster, apps, placed, now
-        self._unassigned_units = _unassigned_units(cluster, apps)
+        self._unassigned_units = unassigned_units(cluster, apps)
         self._marked: dict[tuple[_Mark, str], set[str]] = {}  # for each app
         self._verdicts: dict[tuple[str, int], tuple[set[str], set[str]]] = {}  # by app and release
 
@@ -83,10 +84,12 @@ class Handover:
         assignments, before = {}, self.cluster.shares.get(node, NodeAssignment())
         for name in sorted({*before.apps, *targets, *self._unassigned_units.get(node, ())} & self.apps.keys()):
             state = self.apps[name]
-            turn = _turn(state, node, before.apps.get(name))
             target = targets.get(name, {})
+            turn = self._deferred(name, node, _turn(state, node, before.apps.get(name)), target)
             units = {
-                unit_name: numbers for unit_name, numbers in self._units(name, node, turn, target) if numbers != ()
+                unit_name: remaining
+                for unit_name, numbers in self._units(name, node, turn, target)
+                if (remaining := self._without_overlap(name, node, unit_name, numbers)) != ()
             }
             leaving = {
                 unit_name: numbers
@@ -106,6 +109,42 @@ class Handover:
                 assignment = replace(assignment, came_held=held, came_stopped=stopped, came_started=started)
                 assignments[name] = self._with_verdicts(node, name, assignment)
         return replace(before, apps=assignments, draining=self.cluster.nodes[node].draining)
+
+    def _deferred(self, app: str, node: str, turn: _Turn, target: Units) -> _Turn:
+        """A node begins its update only once it may start all its instances, so that the update tests them."""
+        state, assignment = self.apps[app], self.cluster.share(node, app)
+        if state.rollout is None or state.rollout.is_back or not turn.has_goal:
+            return turn
+        has_begun = assignment is not None and assignment.release == turn.release
+        if has_begun or not any(old_copies(self.cluster, app, state.rollout, node, target)):
+            return turn
+        return _Turn(state.rollout.old, state.request, False)
+
+    def _without_overlap(self, app: str, node: str, unit: str, numbers: Here) -> Here:
+        """Omit the instances that another node is waiting to start, and those that still run on another node."""
+        rollout, assignment = self.apps[app].rollout, self.cluster.share(node, app)
+        if not stops_first(self.cluster, app, rollout, unit):
+            return numbers
+        current = assignment.units.get(unit, ()) if assignment is not None else ()
+
+        def may_run(instance: Here) -> bool:
+            if self._is_due_elsewhere(app, node, unit, instance):
+                return False
+            return overlaps(instance, current) or not any(
+                old_copies(self.cluster, app, rollout, node, {unit: instance})
+            )
+
+        if numbers is None:
+            return None if may_run(None) else ()
+        return tuple(number for number in numbers if may_run((number,)))
+
+    def _is_due_elsewhere(self, app: str, node: str, unit: str, instance: Here) -> bool:
+        """Whether an instance is placed on another node whose turn has come."""
+        return any(
+            self.cluster.lives(other) and _turn(self.apps[app], other, self.cluster.share(other, app)).has_goal
+            for other, units in self.placed.items()
+            if other != node and overlaps(instance, units.get(f"{app}/{unit}", ()))
+        )
 
     def _with_verdicts(self, node: str, app: str, assignment: AppAssignment) -> AppAssignment:
         """Add what other nodes know about the smoke tests of arriving units, until the node has applied it."""
@@ -238,7 +277,7 @@ class Handover:
         )
 
 
-def _unassigned_units(cluster: Cluster, apps: Mapping[str, ClusterApp]) -> dict[str, dict[str, Units]]:
+def unassigned_units(cluster: Cluster, apps: Mapping[str, ClusterApp]) -> dict[str, dict[str, Units]]:
     """The units that run without an assignment, by node and app: single-node apps that are becoming cluster apps."""
     by_node: dict[str, dict[str, Units]] = {}
     for name, app in apps.items():

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from headworks.core.cluster import preparation
 from headworks.core.cluster.fleet import with_pending, without_skipped
-from headworks.core.cluster.handover import Handover
+from headworks.core.cluster.handover import Handover, unassigned_units
 from headworks.core.cluster.placement import place
 from headworks.core.cluster.releases import AppView, advance, begin, is_held
 from headworks.core.cluster.view import Cluster
@@ -57,6 +57,7 @@ def decide(cluster: Cluster, before: Plan, now: Now) -> Plan:
     placed, specs = before.placed or Assignments(_stored_placement(cluster)), before.specs
     goals = {name: app.goal for name, app in before.apps.items()}
     apps = {name: begin(cluster, name) for name in sorted(cluster.apps.keys() | cluster.wanted.keys())}
+    placed = _with_unassigned(cluster, apps, placed)
     waits = preparation.deadlines(cluster, apps, before.waits, now.steady)
     cluster = replace(cluster, overdue=preparation.overdue(cluster, apps, waits, now.steady))
     for _ in range(STEPS_MAX):
@@ -143,7 +144,10 @@ def _is_switching_release(app: ClusterApp) -> bool:
 
 
 def _replaced_units(cluster: Cluster, name: str, app: ClusterApp) -> set[str]:
-    """The units whose processes a release will replace, except held or stopped ones; none once a node has it."""
+    """The units that a release spreads again, because it replaces their processes; none once a node has it.
+
+    Held and stopped units stay. So do those with a single instance, for which a move would only add downtime.
+    """
     old, new = cluster.release(name, app.current), cluster.release(name, app.goal)
     assignments = (cluster.share(node, name) for node in cluster.nodes)
     if (
@@ -155,8 +159,25 @@ def _replaced_units(cluster: Cluster, name: str, app: ClusterApp) -> set[str]:
     reports = (cluster.report(node, name) for node in cluster.nodes)
     held = {split_instance(instance)[0] for report in reports for instance in (*report.on_hold, *report.stopped)}
     held |= {unit for unit, placed in new.units.items() if placed.migration is not None}  # a move would delay it
-    units = {unit: spec.run for unit, spec in new.units.items() if spec.run and unit in old.units and unit not in held}
-    return {f"{name}/{unit}" for unit, run in units.items() if run != old.units[unit].run}
+    spread = {unit: spec for unit, spec in new.units.items() if unit in old.units and not spec.is_single}
+    changed = {unit for unit, spec in spread.items() if spec.digest and spec.digest != old.units[unit].digest}
+    return {f"{name}/{unit}" for unit in changed - held}
+
+
+def _with_unassigned(cluster: Cluster, apps: Mapping[str, ClusterApp], placed: Assignments) -> Assignments:
+    """Place the single instances of an app that is becoming a cluster app where they already run."""
+    for node, by_app in unassigned_units(cluster, apps).items():
+        known = {full for units in placed.by_node.values() for full in units}
+        added: dict[str, Here] = {
+            f"{name}/{unit}": None if spec.instances is None else (1,)
+            for name, running in by_app.items()
+            if (goal := cluster.release(name, apps[name].goal)) is not None
+            for unit, spec in goal.units.items()
+            if unit in running and spec.is_single and f"{name}/{unit}" not in known
+        }
+        if added:
+            placed = Assignments({**placed.by_node, node: {**placed.by_node.get(node, {}), **added}})
+    return placed
 
 
 def _with_previous_placement(cluster: Cluster, placed: Assignments, names: Set[str]) -> Assignments:

@@ -2,7 +2,7 @@
 
 An instance goes to a node that `node:` allows and that has capacity for its `needs:`, preferring one without another
 instance of the unit, and then the one with the fewest units. Placement is sticky: a node loses instances only if it is
-drained, down or no longer suitable. Instances that a release replaces are placed like new ones. An instance leaves a
+drained, down or no longer suitable. Replicas that a release replaces are placed like new ones. An instance leaves a
 drained or down node only if it can run elsewhere; otherwise it stays assigned, since the node may merely be
 disconnected. As an exception, a service with all its instances on one node moves one to another node if possible, so
 that a single failure cannot stop them all.

@@ -21,13 +21,14 @@ Called by `leader.py`.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from math import inf
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from headworks.core.cluster.fleet import unconfirmed_canary
+from headworks.core.cluster.stop_first import old_copies
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster
 from headworks.core.releases.release_history import cluster_history, rollback_target, with_result
 from headworks.model.cluster.assignments import BY, LATER, ClusterApp, Ended, NodeRollout, Units
@@ -235,10 +236,20 @@ def _advance_rollout(view: AppView, rollout: NodeRollout, now: float) -> Cluster
         incoming = {unit for node in busy if not reports[node].waits_for for unit in view.targets.get(node, ())}
         remaining = [node for node in remaining if not (needed - incoming).isdisjoint(view.targets.get(node, ()))]
         if not remaining:
-            return _waiting(view.app, rollout, f"deploying to {busy[-1]}")
+            return _waiting(view.app, rollout, _unfinished_move(view, rollout, busy) or f"deploying to {busy[-1]}")
     if remaining:
         return replace(view.app, rollout=replace(rollout, reached=(*rollout.reached, remaining[0]), waits=""))
+    if move := _unfinished_move(view, rollout, view.targets):
+        return _waiting(view.app, rollout, move)
     return _end_rollout(view.app, rollout, rollout.new, "", now)
+
+
+def _unfinished_move(view: AppView, rollout: NodeRollout, nodes: Iterable[str]) -> str:
+    """Describe an old copy whose exit one of these nodes awaits; empty if there is none."""
+    for node in filter(view.cluster.lives, nodes):
+        for unit, other in old_copies(view.cluster, view.name, rollout, node, view.targets.get(node, {})):
+            return f"waiting for {unit} to stop on {other}"
+    return ""
 
 
 def _migrations(view: AppView) -> dict[str, int]:
@@ -265,6 +276,8 @@ def _stranded_migration(view: AppView, rollout: NodeRollout) -> str:
 def _advance_rollback(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp:
     """Roll the nodes back in reverse order. One that fails does not stop the others."""
     if not rollout.reached:
+        if move := _unfinished_move(view, rollout, view.targets):
+            return _waiting(view.app, rollout, move)
         if rollout.is_asked_back:
             return _end_rollback(view, rollout, now) if rollout.old else _end_removal(view, rollout, now)
         return _end_rollout(view.app, rollout, rollout.old, rollout.reason, now)

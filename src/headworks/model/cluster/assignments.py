@@ -36,6 +36,7 @@ EARLIER_MAX = 32  # assignments that a node may miss around a failover of the st
 BY = "the platform"  # the requester of changes that follow from an assignment
 LATER = "later"  # replaces the request ID in `NodeReport.cannot` if the node will retry
 UNPREPARED = "(release not prepared)"  # ends `Ended.pending` unless all its nodes are offline
+STAGE_MARK = "stage:"  # begins `PlacedUnit.run`, which older nodes only compare; they would reject a new field
 Units = Mapping[str, Here]  # the selected instances, by unit name within the app
 
 
@@ -69,6 +70,8 @@ class PlacedUnit(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=
         run = run_digest(unit) if unit.upgrade is None or unit.upgrade.restart else ""
         if migration is not None:
             run = f"{run_digest(unit)}@{migration}"
+        elif unit.stage is not None:
+            run = STAGE_MARK + run
         needs = unit.needs
         if capabilities := unit.capabilities:
             needs = replace(needs or Needs(), capabilities=tuple(sorted(capabilities)))
@@ -77,6 +80,21 @@ class PlacedUnit(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=
         if storage:
             needs = replace(needs or Needs(), storage=tuple(storage))
         return cls(unit.kind, unit.node, needs, unit.instances, unit.concurrency, run, unit.exclusive)
+
+    @property
+    def is_stage(self) -> bool:
+        """False for the stages of a release that a version before 0.6.0 has deployed."""
+        return self.run.startswith(STAGE_MARK)
+
+    @property
+    def is_single(self) -> bool:
+        """Whether it declares one instance."""
+        return self.instances in (None, 1)
+
+    @property
+    def digest(self) -> str:
+        """`run` without the mark of a stage."""
+        return self.run.removeprefix(STAGE_MARK)
 
     @property
     def storage(self) -> tuple[str, ...]:
