@@ -241,6 +241,7 @@ class Delivery:
     def _step(self) -> Sequence[Batch]:
         """Deliver the available records and return their batches."""
         batches = self._read()
+        self._report_loss()  # before a write moves the position past the evidence
         if batches:
             with self._writing():
                 self._deliver_all(batches)

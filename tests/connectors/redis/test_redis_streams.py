@@ -97,6 +97,23 @@ def test_the_fields_of_other_producers_become_json(stream):
     assert record == (None, record.value, (("hw-types", b'{"g":"bytes"}'),), 1767225600000, 0)
 
 
+@pytest.mark.parametrize(
+    ("fields", "value"),
+    [
+        ("n 10 hw-value 3", {"n": 10, "hw-value": 3}),
+        ('n 10 hw-tombstone ""', {"n": 10, "hw-tombstone": ""}),
+        ("hw-tombstone yes", {"hw-tombstone": "yes"}),
+        ("hw-value 1 hw-value 2", {"hw-value": 1, "hw-value#2": 2}),
+        ("n 1 n#2 2 n 3", {"n": 1, "n#2": 2, "n#3": 3}),
+        ("hw-key a hw-key b hw-time 1 hw-time 2", {"hw-key": "b", "hw-time": 2}),
+        ("hw-null-header:a 1", {"hw-null-header:a": 1}),
+    ],
+)
+def test_no_field_is_dropped(stream, fields, value):
+    stream.server.run_all([f"xadd {stream.name} * {fields}"])
+    assert [json.loads(record.value) for record in stream.records()] == [value]
+
+
 def test_every_record_survives_a_stream(stream):
     wide = json.dumps({f"f{number}": number for number in range(5000)}, separators=(",", ":")).encode()
     values = [b'{"n":1.50,"s":"run","t":"42","q":"\\"a\\"","z":null,"o":{"a":[1]}}', b"{}", b"[1]", b"\xff", b"", None]
@@ -136,9 +153,9 @@ def test_trimmed_entries_are_counted_once(stream, kept):
     stream.server.run("xtrim", stream.name, "maxlen", str(kept))
     source = stream.source()
     source.read(stream.positions, 0.0)  # its write fails
-    assert "trimmed or deleted" in stream.incidents[0]
+    assert source.lost == 50 - kept
     assert stream.read(source) == list(range(51 - kept, 51)) and stream.lost == 50 - kept
-    assert stream.read() == [] and len(stream.incidents) == 1
+    assert stream.read() == [] and not stream.incidents  # the delivery reports the count
 
 
 def test_losses_of_single_entries_add_up(stream):

@@ -62,27 +62,52 @@ def _is_json(text: bytes) -> bool:
 
 
 def record_of(fields: Iterable[tuple[bytes, bytes]], default_time_ms: int, offset: int) -> Record:
-    """The record of an entry. A value that is not UTF-8 becomes a field of the type `bytes`."""
+    """The record of an entry. No field is dropped: one that cannot have its special meaning is an ordinary field.
+
+    So `n 10 hw-value 3` is `{"n":10,"hw-value":3}`.
+    """
     own: dict[bytes, bytes] = {}
-    members: dict[str, msgspec.Raw | str] = {}
     headers: list[tuple[str, bytes | None]] = []
-    binary: list[str] = []
+    ordinary: list[tuple[bytes, bytes]] = []
     for name, text in fields:
-        label = name.decode(errors="backslashreplace")
-        if name in (KEY, VALUE, TOMBSTONE) or (name == TIME and _is_time(text)):
+        if name not in own and (name == KEY or (name == TIME and _is_time(text))):
             own[name] = text
-        elif name.startswith((HEADER, NULL_HEADER)):
-            headers.append((label.partition(":")[2], text if name.startswith(HEADER) else None))
+        elif name.startswith(HEADER) or (name.startswith(NULL_HEADER) and not text):
+            headers.append((_label(name).partition(":")[2], text if name.startswith(HEADER) else None))
         else:
-            try:
-                string = text.decode()
-                members[label] = msgspec.Raw(text) if _is_json(text) else string
-            except UnicodeDecodeError:
-                members[label] = base64.b64encode(text).decode()
-                binary.append(label)
-    headers += types_header(dict.fromkeys(binary, BYTES))
-    value = None if TOMBSTONE in own else own.get(VALUE, msgspec.json.encode(members))
+            ordinary.append((name, text))
+    value: bytes | None
+    if ordinary == [(TOMBSTONE, b"")]:
+        value = None
+    elif len(ordinary) == 1 and ordinary[0][0] == VALUE:
+        value = ordinary[0][1]
+    else:
+        value, binary = _object_of(ordinary)
+        headers += types_header(dict.fromkeys(binary, BYTES))
     return Record(own.get(KEY), value, tuple(headers), int(own.get(TIME, default_time_ms)), offset)
+
+
+def _object_of(fields: Iterable[tuple[bytes, bytes]]) -> tuple[bytes, list[str]]:
+    """The JSON object, and its members that are base64 because they are not UTF-8. A second `n` is named `n#2`."""
+    members: dict[str, msgspec.Raw | str] = {}
+    binary: list[str] = []
+    repeats: dict[bytes, int] = {}
+    for name, text in fields:
+        label = _label(name)
+        while label in members:
+            repeats[name] = repeats.get(name, 1) + 1
+            label = f"{_label(name)}#{repeats[name]}"
+        try:
+            string = text.decode()
+            members[label] = msgspec.Raw(text) if _is_json(text) else string
+        except UnicodeDecodeError:
+            members[label] = base64.b64encode(text).decode()
+            binary.append(label)
+    return msgspec.json.encode(members), binary
+
+
+def _label(name: bytes) -> str:
+    return name.decode(errors="backslashreplace")
 
 
 def _is_time(text: bytes) -> bool:

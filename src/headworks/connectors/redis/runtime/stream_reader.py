@@ -131,13 +131,8 @@ class StreamSource:
         return None if bookmark == start else Batch(0, records, positions, bookmark.position)
 
     def _count_loss(self, page: Page) -> None:
-        """The delivery reports the count only later, so the incident precedes the write that moves the position."""
         offset, counted = self._counted_loss
         if (count := page.missing - (counted if offset == page.bookmark.offset else 0)) > 0:
-            self._route.report(
-                f"entries of {self._route.source.shown} were trimmed or deleted before the stage read them; "
-                "let the stream keep more entries"
-            )
             self.lost += count
             self._counted_loss = (page.bookmark.offset, page.missing)
 
