@@ -40,6 +40,8 @@ def test_a_release_that_fails_at_its_first_start_is_rolled_back() -> None:
         deploy(here, "1", "exit 0")
         done = deploy(here, "2", "echo no prices; exit 1")
         assert done.json["untested"] == ["ems"] and "shop 2 is not tested yet" in done.err
+        for command in (("upgrade", "shop", "--wait"), ("releases", "shop")):
+            assert "shop 2 is not tested yet" in here.hw(*command).good().out
         status = here.hw("status", "--strict").good().out
         assert "1 service not tested yet" in status and "the smoke tests of ems run at its next start" in status
 

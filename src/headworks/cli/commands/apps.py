@@ -37,7 +37,7 @@ from headworks.home import Layout
 from headworks.host.platform_versions import history as platform_history
 from headworks.host.platform_versions import note, versions_of
 from headworks.model.limits import NAME
-from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, source_label
+from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, source_label, untested_note
 from headworks.names import short_names, without_app
 from headworks.operations.times import clock
 
@@ -323,8 +323,9 @@ def _wait(cli: CliContext, app: str, release: str | None, timeout_s: float | Non
     match = next((entry for entry in reversed(history) if release in (None, entry["name"], str(entry["number"]))), None)
     if match is None:
         raise NotFound(f"cannot find {app} {release}", hint=f"run `hw releases {app}` to list releases")
-    response = {"schema": "hw.release/1", "app": app, **match}
-    cli.show(response, lambda *_: [_outcome_line(app, match)], lambda _: [match["name"]])
+    untested = _untested(client, app) if match["state"] == "current" else []
+    response = {"schema": "hw.release/1", "app": app, **match, **({"untested": untested} if untested else {})}
+    cli.show(response, lambda *_: [_outcome_line(app, match, untested)], lambda _: [match["name"]])
     if match["state"] != "current":
         raise click.exceptions.Exit(Exit.ROLLED_BACK if match["state"] == "rolled back" else Exit.FAILED)
     wait_for_revocation(Listener(cli.message), client, app, deadline)
@@ -335,7 +336,14 @@ def _apps(client: Client) -> list[AppShape]:
     return client.fetch(Apps, "GET", "/v1/apps")["apps"]
 
 
-def _outcome_line(app: str, release: ReleaseShape) -> str:
+def _untested(client: Client, app: str) -> list[str]:
+    """The services of the current release whose smoke tests have yet to run."""
+    return next((entry.get("untested", []) for entry in _apps(client) if entry["name"] == app), [])
+
+
+def _outcome_line(app: str, release: ReleaseShape, untested: list[str]) -> str:
+    if untested:
+        return untested_note(app, release["name"], untested)
     outcomes = {"current": "is running", "rolled back": f"was rolled back: {short_names(release['reason'])}"}
     return f"{app} {release['name']} {outcomes.get(release['state'], 'was superseded by another release')}"
 
@@ -402,6 +410,8 @@ def _follow(cli: CliContext, client: Client, deployment: Upgrade, timeout_s: flo
         Listener(cli.message), client, deployment["app"], rollout_request(deployment), timeout_s=timeout_s
     )
     outcome: Answer = {**deployment, "status": request["status"], "result": request["result"]}
+    if request["status"] != "failed" and (untested := _untested(client, deployment["app"])):
+        outcome["untested"] = untested
     cli.show(outcome, lambda data, _: [short_names(data["result"])], lambda data: [data["to"]])
     if code := exit_code(Listener(cli.message), client, deployment["app"], request):
         raise click.exceptions.Exit(code)
@@ -445,9 +455,12 @@ def releases(cli: CliContext, app: str) -> None:
         response = cli.client().fetch(Releases, "GET", target(app, "releases"))
     records = fetch_records(cli, app) if app not in (OF_PLATFORM, OF_FILES) else []
     response = cast(Releases, {**response, "records": records})
+    current = next((entry["name"] for entry in response["releases"] if entry["state"] == "current"), "")
+    untested = _untested(cli.client(), app) if current and app not in (OF_PLATFORM, OF_FILES) else []
+    notes = [untested_note(app, current, untested)] if untested else []
 
     def view(data: Releases, display: Display) -> list[str]:
-        return [*release_table(data, display), *records_table(records, display)]
+        return [*release_table(data, display), *notes, *records_table(records, display)]
 
     cli.show(response, view, lambda data: [entry["name"] for entry in data["releases"]])
 

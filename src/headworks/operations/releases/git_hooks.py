@@ -32,7 +32,7 @@ from headworks.exit_codes import Exit
 from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
 from headworks.model.limits import RELEASE
-from headworks.model.releases.releases import Release
+from headworks.model.releases.releases import Release, untested_note
 from headworks.names import short_names
 from headworks.native.locks import lock_file
 from headworks.operations.listener import Listener
@@ -193,6 +193,8 @@ def report_failure(listener: Listener, client: Client, app: str, code: int) -> N
         entry = apps.get(app)  # an app is not listed after its first deployment has failed
         release, reason = (entry["release"], entry.get("rolled_back", "")) if entry else (None, "")
         running = f"{app} {release} is running" if release else f"no release of {app} is running"
+        if entry and release and entry.get("untested"):
+            running = untested_note(app, release, entry["untested"])
         lines.append(f"{running}. {short_names(reason)}".rstrip())
     lines.append("Git reports success because it stored the commit. To detect this in a script, run")
     lines.append(f"`{command(client.home)} upgrade {app} --wait`, which exits with status {code}.")
