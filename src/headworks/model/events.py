@@ -367,3 +367,8 @@ Event = (
     | RestartWaitEnded
     | SourcesChecked
 )  # fmt: skip
+
+
+def is_cluster_alert(about: str, data: dict[str, Any]) -> bool:
+    """Whether a `HistoryEvent` belongs to an alert on the whole cluster, which every server records."""
+    return data.get("shared") is True and "@" not in about

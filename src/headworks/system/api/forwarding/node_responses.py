@@ -15,6 +15,7 @@ import msgspec
 from starlette.responses import Response
 
 from headworks.foundation.http_server import json_response
+from headworks.model.events import is_cluster_alert
 from headworks.names import app_of, on_node
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment import cluster_apps
@@ -51,7 +52,8 @@ async def for_node(context: ApiContext, response: Any, status: int) -> Response:
 class Marks:
     """Appends this node's name to the names of its units. `apps` lists the node's apps.
 
-    Cluster-wide conditions and the texts in `cluster_notes` stay as they are, because their units may run anywhere.
+    Cluster-wide conditions, their events and the texts in `cluster_notes` stay as they are, because their units may run
+    anywhere.
     """
 
     def __init__(self, node: str, apps: Iterable[str], cluster_notes: Iterable[str] = ()) -> None:
@@ -74,6 +76,8 @@ class Marks:
             return [self.marked(item, field) for item in value]
         if isinstance(value, dict) and field != OF_FILES:
             if value.keys() >= DEVICE or field in DEVICE_FIELDS or value.get("cluster_wide") is True:
+                return value
+            if value.keys() >= EVENT and is_cluster_alert(value["about"], value.get("data") or {}):
                 return value
             if field in PROGRAM_FIELDS:
                 return {name: self.marked(item, name if name in NAME_FIELDS else field) for name, item in value.items()}
