@@ -283,6 +283,42 @@ def test_rows_from_a_redis_stream_are_added_or_replaced(app: App, tmp_path: Path
         assert [int(n) for n in rows(tmp_path / "out.db")] == [*range(40)]
 
 
+@pytest.mark.parametrize(("kept", "lost"), [(17, 4), (5, 10)])
+def test_a_repair_of_a_trimmed_range_repairs_the_rest(app: App, tmp_path: Path, kept: int, lost: int) -> None:
+    with redis_server() as server:
+
+        def add() -> None:
+            numbers, app.count = range(app.count, app.count + 10), app.count + 10
+            server.run_all(f"xadd readings {HOUR_AGO_MS + n}-0 n {n}" for n in numbers)
+
+        app.write = add  # type: ignore[method-assign]
+        app.spec = StageSpec(f"{server.url}?stream=readings", (f"sqlite:{tmp_path}/out.db?table=out",), GOOD)
+        app.fail(NEGATED)
+        assert "the wrong results stay for entries that the stream has lost" in app.incident
+        server.run("xtrim", "readings", "maxlen", str(kept))
+        assert app.repair().lost == lost
+        expected = [-n if 10 <= n < 10 + lost else n for n in range(30)]
+        assert sorted(map(int, rows(tmp_path / "out.db"))) == sorted(expected)
+
+
+def test_an_incident_warns_that_its_repair_appends(app: App) -> None:
+    with redis_server() as server:
+        app.spec = replace(app.spec, targets=(f"{server.url}?stream=readings",))
+        app.fail(NEGATED)
+        assert "to append the correct ones" in app.incident and "the wrong results stay" in app.incident
+
+
+def test_trimmed_entries_give_one_incident_at_once(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
+    reported = list[str]()
+    monkeypatch.setattr(incidents, "report", lambda text, key="": reported.append(text))
+    with redis_server() as server:
+        server.run("xadd", "readings", "*", "n", "0")
+        stage = catch_up(app.start(FIRST, source=f"{server.url}?stream=readings"))
+        server.run_all([*["xadd readings * n 1"] * 7, "xtrim readings maxlen 0"])
+        stage._step()
+        assert reported == [f"7 records were deleted before delivery to {app.target}"]
+
+
 def test_each_record_of_a_topic_with_several_writers_has_its_release(app: App) -> None:
     app.run(FIRST)
     with connect(app.address) as client:

@@ -134,6 +134,7 @@ def test_a_rollback_loses_no_reading() -> None:
         wait_for(lambda: (30, 3000) in plant.rows(), "the rows of the rejected release")
         assert "release v3 was rolled back after processing readings 0@30..40" in run_printed_repair(here)
         plant.await_every_reading_once()
+        assert re.search(r"v3 +clean .* written, repaired", here.hw("releases", "field").out)
 
         records = here.hw("topic", "tail", "clean", "--from", "earliest", "--json").good().json["records"]
         writers = {
@@ -239,3 +240,43 @@ def test_a_live_source_is_repaired_from_its_raw_payloads(table: str) -> None:
         wait_for(lambda: plant.rows() == [(n, n) for n in range(1, 6)], "each row once")
         in_topic = {value["n"] for value in values(Client(here.home).platform()["bootstrap"], "clean")}
         assert in_topic == ({1, 2, 3, 4, 5} if "upsert" in table else {1, 2, 5})
+
+
+@pytest.mark.slow
+def test_a_rejected_release_that_moves_a_stage_gives_one_incident_that_any_server_can_repair() -> None:
+    with machines("one", "two") as (one, two), postgresql() as database:
+        plant = Plant(one, database.url("postgres"))
+        plant.settings |= {"node": "node: two", "store": "node: two"}
+        with plant.deploying("v1", GOOD, "good"):
+            plant.read(10)
+        plant.settings["node"] = "node: one"  # the rejected release is the first that this node runs
+        with plant.deploying("v2", WRONG, "bad"):
+            assert "clean" not in [
+                unit["name"] for unit in Client(two.home).call("GET", "/v1/units")["units"] if unit["pid"]
+            ]
+            plant.read(10)
+        plant.read(10)
+
+        def incidents() -> list[str]:
+            conditions = Client(one.home).call("GET", "/v1/platform", node="every")["conditions"]
+            return [condition["text"] for condition in conditions if "stage:field" in condition["id"]]
+
+        run_printed_repair(one, "clean@two")
+        (incident,) = incidents()
+        assert "readings 0@10..20" in incident
+        plant.await_every_reading_once()
+        history = [(entry["name"], entry["node"], entry["state"]) for entry in plant.history()]
+        assert history == [("v1", "two", "kept"), ("v2", "one", "repaired"), ("v1", "two", "trial")]
+        for node, name in ((two, "field/clean@two"), (one, "field/clean"), (two, "field/clean@one")):
+            assert "already repaired" in node.hw("stage", "repair", name, "--release", "2", "--yes").good().out
+        assert one.hw("stage", "repair", "field/clean@two", "--release", "9").code == 4
+        assert one.hw("stage", "replay", "field/clean@two", "--from", "latest", "--json").good().json["done"] is False
+        one.hw("stage", "ack", "field/clean@two").good()
+        assert incidents() == []
+
+        def alerts(node: Site, nodes: str | None = None) -> list[str]:
+            events = Client(node.home).call("GET", "/v1/events", kind="AlertRaised", node=nodes)["events"]
+            return [event["text"] for event in events if "rollback:field" in event["about"]]
+
+        wait_for(lambda: alerts(one) and alerts(two), "the alert on both nodes")
+        assert alerts(one, "every") == alerts(two, "every") == alerts(one)

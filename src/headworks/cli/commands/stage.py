@@ -10,6 +10,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
+from headworks.cli.topics.stage_node import local_stage
 from headworks.cli.topics.stage_recompute import recompute
 from headworks.cli.topics.stage_repair import repair
 from headworks.client import Answer
@@ -34,8 +35,9 @@ stage.add_command(repair)
 def ack(cli: CliContext, name: str) -> None:
     """Clear the incidents of a stage.
 
-    Incidents, such as lost records, appear in `hw status` until they are acknowledged. Run this on the stage's node.
+    Incidents, such as lost records, appear in `hw status` until they are acknowledged. Use NAME@NODE for another node.
     """
+    name = local_stage(cli, name, follows_moves=False)
     response = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
     cli.show(response, lambda data, _: [f"acknowledged {pluralize(len(data['incidents']), 'incident')} of {name}"])
 
@@ -95,6 +97,7 @@ def replay_stage(
     """
     from headworks.operations.topics.stage_replay import move_positions
 
+    name = local_stage(cli, name)
     response = move_positions(
         cli.client(), name, start, target, confirmed=yes, report=cli.message, partial_windows=partial_windows
     )

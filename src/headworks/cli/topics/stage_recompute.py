@@ -12,6 +12,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
+from headworks.cli.topics.stage_node import local_stage
 from headworks.client import Answer
 from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
@@ -56,6 +57,7 @@ def recompute(
 
     if (resume or abort) and (name or start or end or targets or archive or resume == abort):
         raise click.UsageError("use either --resume or --abort, without a stage or a range")
+    name = name and local_stage(cli, name)
     zone = zone_of(cli.client())
     view = partial(recompute_view, zone=zone.in_effect)
     if abort:

@@ -12,6 +12,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import output_options
 from headworks.cli.text import Display
+from headworks.cli.topics.stage_node import local_stage
 from headworks.cli.topics.stage_recompute import recompute_view
 from headworks.client import Answer
 from headworks.foundation.sizes import pluralize
@@ -31,11 +32,11 @@ def repair(cli: CliContext, name: str, release: int, *, yes: bool) -> None:
     """Correct the results of a release that was rolled back.
 
     Processes the records that an incident names again. Tables and archives after the stage get that range replaced, as
-    with `hw stage recompute --force`. Other targets get its results again. Run this on the stage's node.
+    with `hw stage recompute --force`. Other targets get its results again. In a cluster, any server can run this.
     """
     from headworks.operations.recompute import repair as operation
 
-    response = operation.repair(cli.client(), name, release, cli.message, confirmed=yes)
+    response = operation.repair(cli.client(), local_stage(cli, name), release, cli.message, confirmed=yes)
     cli.show(response, partial(_view, zone=zone_of(cli.client()).in_effect))
     cli.message(
         f"check the data, then run `hw stage ack {name}`" if yes else "nothing was changed; add --yes to repair"
@@ -50,6 +51,10 @@ def _view(response: Answer, display: Display, zone: tzinfo | None) -> Sequence[s
         lines.append(line + (f", which already has the other {item['present']:,}" if item["present"] else ""))
         if item["rejected"]:
             lines.append(f"warning: {pluralize(item['rejected'], 'record')} failed for {target}")
+        if item["lost"]:
+            kept = f"; {target} may keep the results of release {response['release']} for them" * item["has_output"]
+            records = pluralize(item["lost"], "record")
+            lines.append(f"warning: cannot repair {records}, because the source has lost that part of the range{kept}")
         if item["replaced"] is not None:
             lines.append(
                 f"they {'replaced' if response['done'] else 'would replace'} {pluralize(item['replaced'], 'row')}"

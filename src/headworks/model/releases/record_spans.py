@@ -48,6 +48,7 @@ class ReleaseSpan(msgspec.Struct, frozen=True, omit_defaults=True):
     producers: tuple[int, ...] = ()  # the IDs under which it wrote to a topic of the embedded broker
     state: SpanState = "trial"
     period_ms: tuple[int, int] | None = None  # of a reported span: the timestamps of its records, end exclusive
+    node: str = ""  # of a cluster: the last one on which the release processed it
 
     @property
     def has_output(self) -> bool:
@@ -133,4 +134,5 @@ class Verdicts(msgspec.Struct, frozen=True):
     untested: frozenset[int] = frozenset()
     rejected: dict[int, Rejection] = {}
     is_partial: bool = False
+    node: str = ""  # of a cluster
     schema: str = "hw.self.releases/1"

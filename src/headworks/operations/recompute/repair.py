@@ -45,6 +45,7 @@ def repair(client: Client, name: str, release: int, show: Progress, *, confirmed
         raise NotFound(message, hint=f"list them with `hw releases {run.unit.app}`")
     pending = [finding for finding in findings if not finding.is_repaired]
     recomputed, covered = run.recompute(pending) if pending else (None, set[str]())
+    run.mark_repaired([finding.target for finding in pending if finding.target in covered])
     resent = run.resend([finding.target for finding in pending if finding.target not in covered])
     return {
         "schema": "hw.repair/1",
@@ -61,10 +62,7 @@ class _Repair:
     def __init__(self, client: Client, name: str, release: int, show: Progress, *, confirmed: bool) -> None:
         self._client, self._show, self._confirmed = client, show, confirmed
         self._platform = platform = applied_spec(client)
-        try:
-            self.unit = unit = find_stage(platform, name)
-        except NotFound as error:
-            raise NotFound(error.message, hint=f"run this on the node that `hw ps` shows; {error.hint}") from error
+        self.unit = unit = find_stage(platform, name)
         self._name = short(unit.full_name)
         self._launch = expand(Installation(str(client.home), secret=b""), platform, unit, f"{unit.full_name}#0")
         spec = stage_in(self._launch.env)
@@ -82,6 +80,10 @@ class _Repair:
 
     def _run(self, request: Repair) -> list[Finding]:
         outcome = run_program(self._client.home, self.unit, self._launch, PROGRAM, request, shape=Findings)
+        if outcome.memory:
+            stage = request.spec.position_name(self.unit.app, self.unit.name)
+            self._client.call("POST", "/v1/releases/journals", {"stage": stage, "journals": outcome.memory})
+            self._request = replace(self._request, memory=self._request.memory | outcome.memory)
         if outcome.error is not None:
             raise from_dict(outcome.error)
         return outcome.findings
@@ -112,6 +114,11 @@ class _Repair:
             if covered := self._covered(plan, response):
                 return response, covered
         return None, set()
+
+    def mark_repaired(self, targets: Sequence[str]) -> None:
+        """Record in the journals that a recompute has corrected these targets."""
+        if targets and self._confirmed:
+            self._run(replace(self._request, recomputed=tuple(targets), is_dry_run=False))
 
     def _first_stages(self, sources: set[str]) -> list[str]:
         """The stages at which a recompute may start, furthest upstream first.

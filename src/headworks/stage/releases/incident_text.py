@@ -8,7 +8,10 @@ from headworks.connector_api.registry import ARCHIVE_KINDS, SOURCES, TARGETS
 from headworks.connector_api.table_targets import upsert_key
 from headworks.model.releases.record_spans import ReleaseSpan, describe_positions, period_of, time_text
 from headworks.model.report_limits import DETAIL_MAX
+from headworks.stage.recompute.ranges import keeps_time
 from headworks.stage.route import Route
+
+STREAM_KINDS = ("redis",)  # logs that are not topics; see `_replaceable_period` in `resend.py`
 
 
 def incident_text(route: Route, app: str, spans: Sequence[ReleaseSpan], *, is_redone: bool) -> str:
@@ -31,7 +34,7 @@ def incident_text(route: Route, app: str, spans: Sequence[ReleaseSpan], *, is_re
 
 
 def _remedy(route: Route, stage: str, release: int, *, has_output: bool, is_redone: bool) -> str:
-    command = f"`hw stage repair {stage} --release {release} --yes` on its node"
+    command = f"`hw stage repair {stage} --release {release} --yes`"
     has_history = route.source.in_kafka or bool(route.spec.raw)
     can_recompute = has_history and bool(TARGETS[route.target.kind].recompute)
     if is_redone:
@@ -43,6 +46,18 @@ def _remedy(route: Route, stage: str, release: int, *, has_output: bool, is_redo
         return "the source cannot be read again"
     if route.target.kind in ARCHIVE_KINDS and not can_recompute:
         return "this archive cannot be recomputed"
-    if has_output and not (can_recompute or route.target.in_kafka):
-        return f"to deliver the correct ones, run {command}"
-    return f"to repair them, run {command}"
+    if not has_output or can_recompute:
+        return f"to repair them, run {command}"
+    if route.target.in_kafka:
+        return f"to repair them, run {command}; the wrong results stay wherever a recompute cannot replace them"
+    if _can_replace_from_stream(route):
+        return f"to repair them, run {command}; the wrong results stay for entries that the stream has lost"
+    return f"to append the correct ones, run {command}; the wrong results stay, also further down the chain"
+
+
+def _can_replace_from_stream(route: Route) -> bool:
+    """Whether the configuration lets a repair replace rows although the source is not a topic."""
+    is_stream = route.source.kind in STREAM_KINDS
+    return (
+        is_stream and not route.spec.window_s and keeps_time(route.spec) and bool(TARGETS[route.target.kind].recompute)
+    )

@@ -46,7 +46,10 @@ READ_S = 1.0
 
 
 class Repair(msgspec.Struct, frozen=True):
-    """`resend` lists the targets that get the records again. `memory` is the stage's memory in the home."""
+    """`resend` lists the targets that get the records again, and `recomputed` those that are already correct.
+
+    `memory` is the stage's memory in the home.
+    """
 
     spec: StageSpec
     home: StageHome
@@ -54,6 +57,7 @@ class Repair(msgspec.Struct, frozen=True):
     topics: dict[str, TopicSpec] = {}
     memory: dict[str, str] = {}
     resend: tuple[str, ...] = ()
+    recomputed: tuple[str, ...] = ()
     overwrites: bool = False  # downstream rows are overwritten by key, so the later records must follow again
     is_dry_run: bool = True
 
@@ -69,29 +73,34 @@ class Finding(msgspec.Struct, frozen=True):
     sent: int = 0
     present: int = 0
     rejected: int = 0
+    lost: int = 0  # input records that cannot be processed again
     replaced: int | None = None  # the old rows, if the results take their place
 
 
 class Findings(msgspec.Struct, frozen=True):
-    """The targets that were examined, and the error that prevented the others."""
+    """The targets that were examined, and the error that prevented the others.
+
+    `memory` has the changed journals, which the caller stores in the home.
+    """
 
     findings: list[Finding]
     error: dict[str, Any] | None = None
+    memory: dict[str, str] = {}
 
 
 def repair(request: Repair) -> Findings:
     """Examine each target, and resend to the chosen ones."""
-    findings = list[Finding]()
+    findings, journals = list[Finding](), dict[str, str]()
     try:
         for route in routes_of(replace(request.spec, instances=1, start="oldest"), 1, threading.Event()):
-            if finding := _repair_target(route, request):
+            if finding := _repair_target(route, request, journals):
                 findings.append(finding)
     except Error as error:
-        return Findings(findings, error.to_dict())
-    return Findings(findings)
+        return Findings(findings, error.to_dict(), journals)
+    return Findings(findings, memory=journals)
 
 
-def _repair_target(route: Route, request: Repair) -> Finding | None:
+def _repair_target(route: Route, request: Repair, journals: dict[str, str]) -> Finding | None:
     with closing(ClaimedTarget(route, target_of, lambda: request.home)) as target:
         store = JournalStore(route, target.peek_key(route.source.name))
         journal = parse_journal(request.memory.get(store.memory_key, "")) if store.is_in_home else store.load()
@@ -101,13 +110,19 @@ def _repair_target(route: Route, request: Repair) -> Finding | None:
             return None
         sources, has_output = sorted({span.source for span in spans}), any(span.has_output for span in spans)
         finding = Finding(route.target.shown, period_of(spans), sources, has_output, is_repaired=not reported)
-        if not reported or finding.target not in request.resend:
+        if not reported or finding.target not in (*request.resend, *request.recomputed):
             return finding
-        if route.target.kind in ARCHIVE_KINDS:
-            raise Refused(f"cannot repair {finding.target}: only a recompute can correct an archive")
-        finding = _Resend(route, target, spans, request).run(finding)
-    if not (request.is_dry_run or store.is_in_home):
-        store.update(lambda stored: _with_repaired(stored, reported))
+        if finding.target in request.resend:
+            if route.target.kind in ARCHIVE_KINDS:
+                raise Refused(f"cannot repair {finding.target}: only a recompute can correct an archive")
+            finding = _Resend(route, target, spans, request).run(finding)
+    if request.is_dry_run:
+        return finding
+    if store.is_in_home:
+        journal = replace(_with_repaired(journal, reported), revision=journal.revision + 1)
+    else:
+        journal = store.update(lambda stored: _with_repaired(stored, reported))
+    journals[store.memory_key] = journal.text
     return finding
 
 
@@ -127,7 +142,7 @@ class _Resend:
         self._results = Counter[bytes]()  # by fingerprint
         self._partition, self._offset = 0, -1  # of the input that is being processed
         self._is_warming = False
-        self._rejected = 0
+        self._rejected = self._lost = 0
         self._period = _replaceable_period(route, self._spans)
 
     def run(self, finding: Finding) -> Finding:
@@ -135,6 +150,7 @@ class _Resend:
         with tempfile.TemporaryFile() as file:
             spool = Spool(file.fileno())
             self._compute(spool)
+            finding = replace(finding, lost=self._lost)
             if self._period is not None:
                 return self._replace(finding, spool, self._period)
             present = self._present()
@@ -182,9 +198,10 @@ class _Resend:
         if self._period is not None:  # records outside the span may have timestamps within it
             for records in _rows(route, None, self._held[span.partition]):
                 feed(self._period.select(records))
+            self._lost = sum(_records_outside(route, each, self._period) for each in self._spans)
             return
         if not (route.source.in_kafka or route.spec.raw):
-            for records in _rows(route, span.start, end):
+            for records in _rows(route, span.start, end, self._count_lost):
                 feed(records)
             return
         address = parse_address(route.spec.raw) if route.spec.raw else route.source
@@ -195,8 +212,13 @@ class _Resend:
                 for records in topic.between(span.partition, 0, span.start.offset, route.source_group):
                     feed(records)
                 self._is_warming = False
+            if SOURCES[route.source.kind].replayable:
+                self._count_lost(min(topic.starts.get(span.partition, 0), (span.end or end).offset) - span.start.offset)
             for records in _records(route, topic, span, end):
                 feed(records)
+
+    def _count_lost(self, count: int) -> None:
+        self._lost += max(0, count)
 
     # --- output
 
@@ -264,32 +286,46 @@ def _records(route: Route, topic: TopicSnapshot, span: ReleaseSpan, end: Positio
         for number, offset in topic.offsets_at(period.start_ms).items():
             yield from map(period.select, topic.read(number, offset))
         return
-    if span.start.offset < topic.starts.get(span.partition, 0):
-        raise Refused(f"cannot repair: {topic.name} no longer has the records from offset {span.start.offset}")
     before, after = split_mark(span.start)[1], split_mark(end)[1]
     closed = TimeRange(before.closed_ms if before else 0, after.closed_ms if after else NEVER_MS)
     last = max(end.offset, after.seen if after else 0)
     yield from map(closed.select, topic.between(span.partition, span.start.offset, last, route.source_group))
 
 
-def _rows(route: Route, start: Position | None, end: Position) -> Iterator[list[Record]]:
-    """The records of a source that is not a topic, and so has one partition. Without `start`, from the oldest on."""
+def _rows(
+    route: Route, start: Position | None, end: Position, on_loss: Callable[[int], None] = lambda _: None
+) -> Iterator[list[Record]]:
+    """The records of a source that is not a topic, and so has one partition. Without `start`, from the oldest on.
+
+    `on_loss` gets the number of those that the source no longer has.
+    """
+    count = 0
     with closing(source_of(route)) as source:
         source.open()
         places = source.resume({0: start} if start else {})
         while places[0].offset < end.offset and any(source.behind(places).values()):
             for batch in source.read(places, READ_S):
                 pairs = zip(batch.records, batch.positions, strict=True)
-                yield [record for record, following in pairs if following.offset <= end.offset]
+                records = [record for record, following in pairs if following.offset <= end.offset]
+                count += len(records)
+                yield records
                 places = {0: batch.following}
         if source.lost and start:
-            raise Refused(f"cannot repair: {source.name} no longer has all records from position {start.offset}")
+            on_loss(end.offset - start.offset - count)
+
+
+def _records_outside(route: Route, span: ReleaseSpan, period: TimeRange) -> int:
+    """The number of a span's records that replacing this period does not repair."""
+    end = span.end or span.start
+    inside = sum(len(period.select(records)) for records in _rows(route, span.start, end))
+    return end.offset - span.start.offset - inside
 
 
 def _replaceable_period(route: Route, spans: Sequence[ReleaseSpan]) -> TimeRange | None:
     """The times of the spans' records, if a table can get them replaced from a log that is not a topic.
 
-    The log must still have an older record, or its very first: rows of the same time may precede the spans.
+    Unless the log has its very first record, the period begins after the time of its oldest one: rows of that time may
+    stem from records that are gone. With records at 10, 11, 12 and 13 s and the first trimmed, it covers the last two.
     """
     spec = route.spec
     if route.source.in_kafka or spec.window_s or not (keeps_time(spec) and TARGETS[route.target.kind].recompute):
@@ -303,11 +339,14 @@ def _replaceable_period(route: Route, spans: Sequence[ReleaseSpan]) -> TimeRange
     chunks = (records for span in spans for records in _rows(route, span.start, span.end or span.start) if records)
     bounds = [edge(record.timestamp_ms for record in records) for records in chunks for edge in (min, max)]
     first = next(filter(None, _rows(route, None, Position(oldest.offset + 1))), [])
-    if not (bounds and first) or (oldest.offset and first[0].timestamp_ms >= min(bounds)):
+    if not (bounds and first):
+        return None
+    start_ms = max(min(bounds), first[0].timestamp_ms + 1) if oldest.offset else min(bounds)
+    if start_ms > max(bounds):
         return None
     with suppress(Refused):  # the table has other writers
         if not range_target_of(route).open():
-            return TimeRange(min(bounds), max(bounds) + 1)
+            return TimeRange(start_ms, max(bounds) + 1)
     return None
 
 

@@ -41,7 +41,7 @@ from headworks.stage.route import Route
 from headworks.unit.calls import Endpoint, call, variable
 
 TIMEOUT_S = 5.0
-POLL_S = 15.0  # for the verdict on another release
+POLL_S = 2.0  # for the verdict on another release
 PRODUCERS_MAX = 8  # per span
 MARGIN_MS = 60_000  # a live source may have received a record this long before its span began
 OUTLIVED_MS = 600_000  # no rejected release has read a record that is so much newer than its rollback
@@ -113,7 +113,7 @@ class ReleaseTracker:
             if others and not spans[-1].has_output:  # they may yet be redone
                 raise
             code = self._verdicts.code if self._verdicts else ""
-            return Verdicts(spans[-1].release, spans[-1].name, code, is_partial=True)
+            return Verdicts(spans[-1].release, spans[-1].name, code, is_partial=True, node=spans[-1].node)
 
     def _is_own(self, span: ReleaseSpan) -> bool:
         assert self._verdicts is not None
@@ -130,7 +130,8 @@ class ReleaseTracker:
             changed = span
             if self._is_own(span):
                 del missing[span.partition]
-                changed = replace(span, producers=tuple(dict.fromkeys((*span.producers, *producers)))[-PRODUCERS_MAX:])
+                known = tuple(dict.fromkeys((*span.producers, *producers)))
+                changed = replace(span, producers=known[-PRODUCERS_MAX:], node=self._verdicts.node)
             elif route.chain.has(span.partition):
                 end = span.end or (positions.get(span.partition) if span.source == self._source else None)
                 changed = replace(span, end=end, ended_ms=span.ended_ms or now_ms)
@@ -138,10 +139,9 @@ class ReleaseTracker:
         if missing:
             offsets = cast(TopicTarget, self._target).end_offsets() if route.target.in_kafka else {}
             release = (self._verdicts.release, self._verdicts.name, transform_digest(route, self._verdicts.code))
-            spans += [
-                ReleaseSpan(*release, self._source, number, start, now_ms, target_offsets=offsets, producers=producers)
-                for number, start in missing.items()
-            ]
+            for number, start in missing.items():
+                begun = ReleaseSpan(*release, self._source, number, start, now_ms, node=self._verdicts.node)
+                spans.append(replace(begun, target_offsets=offsets, producers=producers))
         node = os.environ.get("HEADWORKS_TOPICS_NODE", "") if route.target.is_shared else ""
         identity = (variable("HEADWORKS_APP"), route.stage_name, route.target.shown, node)
         return ReleaseJournal(*identity, journal.revision, tuple(spans))

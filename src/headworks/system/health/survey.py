@@ -187,7 +187,9 @@ class ConditionSurvey:
 
     async def _report_abandoned(self) -> None:
         context = self._context
-        await report_abandoned(Path(context.home), context.controller.state, context.unit_data.incidents)
+        apps = context.nodes.apps
+        shared = {name: app for name, app in apps.registry.apps.items() if apps.has(name)} if apps is not None else {}
+        await report_abandoned(Path(context.home), context.controller.state, shared, context.unit_data.incidents)
 
     def _read(self, state: State) -> dict[str, list[Condition]]:
         context, spec = self._context, state.spec

@@ -117,10 +117,11 @@ def _fault(stage: str, incident: StageIncident) -> Condition:
     name, when = short(stage), time.strftime("%Y-%m-%d %H:%M", time.localtime(incident.at))
     is_stage = incident.about == "stage"
     acknowledge = f"`hw {'stage' if is_stage else 'topic'} ack {name}`"
+    place = "the node that reports it" if is_stage else f"the {incident.about}'s node"  # a stage may have moved since
     return Condition(
         f"stage:{stage}:{zlib.crc32(incident.key.encode()):08x}",
         f"{incident.about} {name} at {when}: {incident.text}",
-        fix=f"check the data, then run {acknowledge} on the {incident.about}'s node",
+        fix=f"check the data, then run {acknowledge} on {place}",
         command=f"hw logs {name}" if is_stage or incident.key.partition(":")[0] == LOG_KEY else "hw topic lag",
         affects=(stage,),
         final=True,

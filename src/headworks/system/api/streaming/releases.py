@@ -17,11 +17,12 @@ from headworks.errors import NotFound
 from headworks.home import Layout
 from headworks.model.cluster.merged_response import MergedResponse
 from headworks.model.cluster.placement import may_move
-from headworks.model.releases.record_spans import VERDICTS_PATH, ReleaseJournal, SpanState, Verdicts
+from headworks.model.releases.record_spans import MEMORY_PREFIX, VERDICTS_PATH, ReleaseJournal, SpanState, Verdicts
 from headworks.model.specs import UnitSpec
 from headworks.system.api.context import ApiContext
+from headworks.system.api.data.self import MEMORY_BYTES_MAX, Done
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.request_body import unit_of
+from headworks.system.api.request_body import body_of, unit_of
 from headworks.system.stage import memory
 from headworks.system.stage.release_journals import journals_in, known_stages
 
@@ -35,7 +36,25 @@ async def verdicts(context: ApiContext, http: Http) -> Verdicts:
     instance = state.instances.get(caller.instance)
     if instance is None or (response := verdicts_for(state, instance, cluster)) is None:
         raise NotFound("cannot look up the release: this unit does not belong to a deployed app")
-    return replace(response, is_partial=is_clustered and cluster is None)
+    node = context.nodes.identity.name if context.nodes.identity is not None else ""
+    return replace(response, is_partial=is_clustered and cluster is None, node=node)
+
+
+class ChangedJournals(msgspec.Struct, frozen=True):
+    """Body of POST /v1/releases/journals. `stage` is a position name, and `journals` are entries of its memory."""
+
+    stage: str
+    journals: dict[str, str]
+
+
+@endpoint("POST", "/v1/releases/journals", role="admin", body=ChangedJournals)
+async def store_journals(context: ApiContext, http: Http) -> Done:
+    """Store this node's copy of the release journals that `hw stage repair` has changed."""
+    body, known = await body_of(http, ChangedJournals, MEMORY_BYTES_MAX), known_stages(context.controller.state)
+    if body.stage not in known or not all(key.startswith(MEMORY_PREFIX) for key in body.journals):
+        raise NotFound(f"cannot find these release journals of {body.stage[:80]}")
+    await asyncio.to_thread(memory.store, Path(context.home), body.stage, body.journals, known)
+    return Done()
 
 
 class MovableStages(msgspec.Struct, frozen=True):
@@ -88,7 +107,9 @@ class ReleaseRecords(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, Self], here: str, query: Mapping[str, str]) -> Self:
-        entries = [replace(entry, node=node) for node, answer in answers.items() for entry in answer.records]
+        entries = [
+            replace(entry, node=entry.node or node) for node, answer in answers.items() for entry in answer.records
+        ]
         entries.sort(key=lambda entry: entry.revision)
         newest = {(entry.stage, entry.target, entry.release, entry.began_at): entry for entry in entries}
         return cls(
@@ -123,4 +144,5 @@ def _entries(journal: ReleaseJournal) -> Iterator[ProcessedRecords]:
             has_output=any(span.has_output for span in spans),
             state=max(spans, key=lambda span: span.state != "kept").state,
             revision=journal.revision,
+            node=spans[0].node,
         )
