@@ -294,7 +294,7 @@ def test_a_repair_of_a_trimmed_range_repairs_the_rest(app: App, tmp_path: Path, 
         app.write = add  # type: ignore[method-assign]
         app.spec = StageSpec(f"{server.url}?stream=readings", (f"sqlite:{tmp_path}/out.db?table=out",), GOOD)
         app.fail(NEGATED)
-        assert "the wrong results stay for entries that the stream has lost" in app.incident
+        assert "unless a stream still has the records, it appends" in app.incident
         server.run("xtrim", "readings", "maxlen", str(kept))
         assert app.repair().lost == lost
         expected = [-n if 10 <= n < 10 + lost else n for n in range(30)]

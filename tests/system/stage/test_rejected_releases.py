@@ -271,6 +271,7 @@ def test_a_rejected_release_that_moves_a_stage_gives_one_incident_that_any_serve
             assert "already repaired" in node.hw("stage", "repair", name, "--release", "2", "--yes").good().out
         assert one.hw("stage", "repair", "field/clean@two", "--release", "9").code == 4
         assert one.hw("stage", "replay", "field/clean@two", "--from", "latest", "--json").good().json["done"] is False
+        assert "would replace" in one.hw("stage", "recompute", "field/clean@two", "--from", "earliest").good().out
         one.hw("stage", "ack", "field/clean@two").good()
         assert incidents() == []
 

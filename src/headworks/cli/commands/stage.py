@@ -10,12 +10,11 @@ from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
-from headworks.cli.topics.stage_node import local_stage
 from headworks.cli.topics.stage_recompute import recompute
 from headworks.cli.topics.stage_repair import repair
 from headworks.client import Answer
-from headworks.client.responses import AcknowledgedIncidents
 from headworks.foundation.sizes import pluralize
+from headworks.model.stage.commands import Acknowledge, ReplaySource
 
 
 @click.group()
@@ -37,8 +36,9 @@ def ack(cli: CliContext, name: str) -> None:
 
     Incidents, such as lost records, appear in `hw status` until they are acknowledged. Use NAME@NODE for another node.
     """
-    name = local_stage(cli, name, follows_moves=False)
-    response = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
+    from headworks.operations.topics import stage_commands
+
+    response = stage_commands.run(cli.client(), Acknowledge(name), cli.message)
     cli.show(response, lambda data, _: [f"acknowledged {pluralize(len(data['incidents']), 'incident')} of {name}"])
 
 
@@ -95,12 +95,9 @@ def replay_stage(
     The stage is stopped while its position is reset. Records already delivered to its targets are not removed.
     A stage with a window restarts at the beginning of a window whose records are all retained.
     """
-    from headworks.operations.topics.stage_replay import move_positions
+    from headworks.operations.topics import stage_commands
 
-    name = local_stage(cli, name)
-    response = move_positions(
-        cli.client(), name, start, target, confirmed=yes, report=cli.message, partial_windows=partial_windows
-    )
+    response = stage_commands.run(cli.client(), ReplaySource(name, start, target, partial_windows, yes), cli.message)
     cli.show(response, _positions_table)
     if not yes:
         cli.message("nothing was changed; add --yes to move the positions")

@@ -12,10 +12,10 @@ from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
-from headworks.cli.topics.stage_node import local_stage
 from headworks.client import Answer
 from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
+from headworks.model.stage.commands import RecomputeRange
 from headworks.operations.platform_zone import PlatformZone, zone_of
 from headworks.operations.times import clock
 
@@ -53,11 +53,10 @@ def recompute(
     """
     from headworks.connector_api.registry import shown_address
     from headworks.operations.recompute import procedure
-    from headworks.operations.recompute.chain import Order
+    from headworks.operations.topics import stage_commands
 
     if (resume or abort) and (name or start or end or targets or archive or resume == abort):
         raise click.UsageError("use either --resume or --abort, without a stage or a range")
-    name = name and local_stage(cli, name)
     zone = zone_of(cli.client())
     view = partial(recompute_view, zone=zone.in_effect)
     if abort:
@@ -69,8 +68,8 @@ def recompute(
     elif name and start:
         start_ms = None if start == "earliest" else _past_ms(cli, start, zone)
         end_ms = None if end is None else _past_ms(cli, end, zone)
-        order = Order(name, start_ms, end_ms, tuple(map(shown_address, targets)), archive, force, zone)
-        cli.show(procedure.recompute(cli.client(), order, cli.message, confirmed=yes), view)
+        command = RecomputeRange(name, start_ms, end_ms, tuple(map(shown_address, targets)), archive, force, yes)
+        cli.show(stage_commands.run(cli.client(), command, cli.message), view)
         if not yes:
             cli.message("nothing was changed; add --yes to replace the rows")
     else:

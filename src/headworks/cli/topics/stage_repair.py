@@ -12,10 +12,10 @@ from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import output_options
 from headworks.cli.text import Display
-from headworks.cli.topics.stage_node import local_stage
 from headworks.cli.topics.stage_recompute import recompute_view
 from headworks.client import Answer
 from headworks.foundation.sizes import pluralize
+from headworks.model.stage.commands import RepairRelease
 from headworks.operations.platform_zone import zone_of
 
 
@@ -34,9 +34,9 @@ def repair(cli: CliContext, name: str, release: int, *, yes: bool) -> None:
     Processes the records that an incident names again. Tables and archives after the stage get that range replaced, as
     with `hw stage recompute --force`. Other targets get its results again. In a cluster, any server can run this.
     """
-    from headworks.operations.recompute import repair as operation
+    from headworks.operations.topics import stage_commands
 
-    response = operation.repair(cli.client(), local_stage(cli, name), release, cli.message, confirmed=yes)
+    response = stage_commands.run(cli.client(), RepairRelease(name, release, yes), cli.message)
     cli.show(response, partial(_view, zone=zone_of(cli.client()).in_effect))
     cli.message(
         f"check the data, then run `hw stage ack {name}`" if yes else "nothing was changed; add --yes to repair"

@@ -11,8 +11,6 @@ from headworks.model.report_limits import DETAIL_MAX
 from headworks.stage.recompute.ranges import keeps_time
 from headworks.stage.route import Route
 
-STREAM_KINDS = ("redis",)  # logs that are not topics; see `_replaceable_period` in `resend.py`
-
 
 def incident_text(route: Route, app: str, spans: Sequence[ReleaseSpan], *, is_redone: bool) -> str:
     """`spans` belong to one release, and have their `period_ms`. A long text is cut before the command."""
@@ -50,14 +48,6 @@ def _remedy(route: Route, stage: str, release: int, *, has_output: bool, is_redo
         return f"to repair them, run {command}"
     if route.target.in_kafka:
         return f"to repair them, run {command}; the wrong results stay wherever a recompute cannot replace them"
-    if _can_replace_from_stream(route):
-        return f"to repair them, run {command}; the wrong results stay for entries that the stream has lost"
+    if TARGETS[route.target.kind].recompute and keeps_time(route.spec) and not route.spec.window_s:
+        return f"to repair them, run {command}; unless a stream still has the records, it appends and wrong rows stay"
     return f"to append the correct ones, run {command}; the wrong results stay, also further down the chain"
-
-
-def _can_replace_from_stream(route: Route) -> bool:
-    """Whether the configuration lets a repair replace rows although the source is not a topic."""
-    is_stream = route.source.kind in STREAM_KINDS
-    return (
-        is_stream and not route.spec.window_s and keeps_time(route.spec) and bool(TARGETS[route.target.kind].recompute)
-    )
