@@ -67,7 +67,8 @@ def check_offline_station(hub, south):
     offline = devices(hub)["south-tank"]
     assert (offline["state"], offline["shared_topic"], level(offline)) == ("disconnected", "readings", 2)
 
-    assert "run the command on south" in hub.hw("stage", "ack", "field/uplink@south").err
+    forwarded = hub.hw("stage", "ack", "field/uplink@south")
+    assert forwarded.code == 69 and "running the command on south" in forwarded.err
     assert "incidents of `field/uplink` on this node" in hub.hw("stage", "ack", "field/uplink@hub").err
 
     command = "secret", "set", "token", "--node", "south"
