@@ -1,6 +1,6 @@
 """Runs a `hw stage` command on the node of its stage, so that a printed command works on every server.
 
-For another node, the system process there (`system/api/streaming/stage_commands.py`) starts this module as a program.
+For another node, the system process there (`system/api/streaming/commands.py`) starts this module as a program.
 It takes the home as its argument, reads the command from stdin, and prints a `StageCommandResult`.
 """
 
