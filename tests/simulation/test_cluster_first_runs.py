@@ -191,8 +191,8 @@ def test_an_instance_that_a_release_moves_stops_first(tmp_path: Path, old: str, 
             "clean", 1, instances=2, smoke=SMOKE, ready=Ready("spawned"), stage=StageSpec("raw", ("clean",))
         )
         for number, node in enumerate((old, new), 1):
-            scenario.place = NodeChoice(names=(node,))
-            scenario.more = [replace(stage, node=scenario.place)]
+            scenario.place = NodeChoice(names=(node, "spare"))
+            scenario.more = [replace(stage, node=NodeChoice(names=(node,)))]
             await scenario.deploy(number)
             unit, _, at = failing.partition(" on ")
             scenario.builds.wrong = {("1.2", at or new, f"shop/{unit}")}
@@ -209,7 +209,7 @@ def test_a_node_whose_first_release_fails_stops_its_copy_before_the_old_node_res
     async def script(scenario: Scenario) -> None:
         scenario.builds.wrong = {("1.2", "n3", "shop/ems")}
         for number, node in enumerate(WORKERS.names, 1):
-            scenario.place = NodeChoice(names=(node,))
+            scenario.place = NodeChoice(names=(node, "spare"))
             await scenario.deploy(number, only="ems")
         await asyncio.sleep(20)
         assert scenario.overlaps() == [] and scenario.running() == [("shop/ems", "n2", "1.1")]

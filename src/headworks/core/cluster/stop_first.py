@@ -1,8 +1,9 @@
-"""Orders the moves of a rollout that must not overlap: those of stages, and of services with a single instance. Pure.
+"""Orders the moves of a rollout that must not overlap: those of stages, and of movable single services. Pure.
 
     the turn of the new node comes ─► the old node stops its copy ─► the new node gets the instance
 
-Until its turn comes, the instance keeps running on the old node. Singletons have their lease for this.
+Until its turn comes, the instance keeps running on the old node. Singletons have their lease for this. A service
+that both releases pin to one node moves without downtime instead.
 
 Called by `handover.py`, which builds the assignments, and `releases.py`, which ends no rollout in the middle of a move.
 """
@@ -13,7 +14,7 @@ from collections.abc import Iterator
 
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster
 from headworks.model.cluster.assignments import NodeRollout, PlacedUnit, Units
-from headworks.model.cluster.placement import Here
+from headworks.model.cluster.placement import Here, may_move
 from headworks.names import number_of, unit_of
 
 
@@ -29,7 +30,9 @@ def stops_first(cluster: Cluster, app: str, rollout: NodeRollout | None, unit: s
     versions = old.units[unit], new.units[unit]
     if not all(map(_is_ordinary_service, versions)):
         return False
-    return any(version.is_stage for version in versions) or all(version.is_single for version in versions)
+    if any(version.is_stage for version in versions):
+        return True
+    return all(version.is_single for version in versions) and any(may_move(version.node) for version in versions)
 
 
 def _is_ordinary_service(unit: PlacedUnit) -> bool:
