@@ -16,11 +16,19 @@ from headworks.connector_api.registry import SOURCES
 from headworks.model.signals.device_readings import DeviceUpdate, LatestRecord
 from headworks.model.signals.device_values import NUMERIC
 from headworks.model.signals.devices import DeviceState
-from headworks.model.signals.validity import QUALITY, Quality, is_outage_marker, quality_named
+from headworks.model.signals.validity import (
+    QUALITY,
+    QUALITY_NAMES,
+    Quality,
+    declared_quality,
+    is_outage_marker,
+    quality_named,
+    quality_of_values,
+)
 from headworks.values.types import Scalar
 
 READINGS_MAX, SHAPES_MAX, DEPTH_MAX, TEXT_CHARS_MAX = 1000, 32, 5, 200  # of one device
-_METADATA = (QUALITY, "arrival_time", "source_time")
+_METADATA = (*QUALITY_NAMES, "arrival_time", "source_time")
 # Fields about the device or the message, which a failed sensor keeps sending. In lower case.
 _DIAGNOSTICS = frozenset(
     {"battery", "id", "last_seen", "linkquality", "rssi", "seq", "snr", "time", "timestamp", "ts", "unit", "uptime"}
@@ -82,12 +90,6 @@ def quality_of(value: bytes, numeric: Container[str] = (), labels: Container[str
     return "bad" if failed and all(item is None or is_word(item) for item in readings.values()) else declared
 
 
-def quality_of_values(fields: Mapping[str, Any]) -> Quality:
-    """The declared quality of the fields that have a value. A poller marks a record `bad` for those that are null."""
-    declared = fields.get(QUALITY)
-    return "good" if declared == "bad" and None in fields.values() else quality_named(declared)
-
-
 def readings_of(record: LatestRecord, header: DeviceUpdate, numeric: Container[str] = ()) -> Iterator[DeviceReading]:
     """`numeric` is as in `quality_of`."""
     fields, spelling = _parsed(record.value)
@@ -123,7 +125,7 @@ def _parsed(value: bytes) -> tuple[dict[str, Any], Any]:
         decoded = value.decode(errors="replace")
     if not isinstance(decoded, dict):
         return {"value": decoded}, None
-    quality = decoded.get(QUALITY)
+    quality = declared_quality(decoded)
     for name in _METADATA:
         if isinstance(decoded.get(name), str | None):
             decoded.pop(name, None)

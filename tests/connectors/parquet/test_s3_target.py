@@ -18,12 +18,13 @@ import pytest
 from obstore.store import S3Store
 
 from headworks.connector_api.registry import parse_address
-from headworks.connectors.parquet.runtime import s3_storage
+from headworks.connectors.parquet.runtime import maintenance, s3_storage
 from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.history.coverage import Gap
 from headworks.history.files import file_index
 from headworks.history.files.file_names import DAY_MS
+from headworks.history.files.last_states import read_last_states
 from headworks.history.files.recorded_gaps import RecordedGaps
 from headworks.history.inferred_gaps import ArchiveGaps
 from headworks.model.stage.positions import Position
@@ -213,6 +214,7 @@ def test_a_deleted_part_of_a_commit_is_noticed(endpoint: str) -> None:
 def test_retention_reads_each_footer_once_and_keeps_the_position(endpoint: str, proxy: Any, monkeypatch: Any) -> None:
     monkeypatch.setattr(file_index, "UNSAVED_MAX", 0)
     monkeypatch.setattr(s3_storage, "TAIL_BYTES", 100)
+    monkeypatch.setattr(maintenance, "_has_signals", lambda: False)
     address = f"parquet:s3://{seaweedfs.LOGIN}@lake/expiring?endpoint={proxy.url}"
     with closing(target_at(address, "main.copy.to.lake")) as target:
         target.open("raw", [0])
@@ -231,6 +233,20 @@ def test_retention_reads_each_footer_once_and_keeps_the_position(endpoint: str, 
             target_at(f"{address}&retention=5d", "main.copy.to.lake").maintenance.run_once()
         assert len(ranges) == 4 and all(ranges) and seaweedfs.numbers(endpoint, "expiring") == [1, 2]
         assert target.head().positions == {0: Position(3)}
+
+
+def test_a_bucket_keeps_the_last_states(endpoint: str) -> None:
+    address = f"parquet:s3://{seaweedfs.LOGIN}@lake/states?endpoint={endpoint}"
+    with closing(target_at(address, "main.copy.to.lake")) as target:
+        target.open("raw", [0])
+        for number, age_days in enumerate((9, 8, 1)):
+            record = Record(b"fan", b'{"n":%d}' % number, (), int(time.time() * 1000) - age_days * DAY_MS)
+            target.write([record], {0: Position(number + 1)})
+            target.flush()
+        expiring = target_at(f"{address}&retention=5d", "main.copy.to.lake").maintenance
+        expiring.run_once()
+        assert seaweedfs.numbers(endpoint, "states") == [2]
+        assert [rows["n"].to_pylist() for rows in read_last_states(expiring._storage, 0)] == [[1]]
 
 
 def test_a_gap_is_committed_with_the_position_and_repeated_by_later_commits(endpoint: str, tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from support.differential.incidents import ACKNOWLEDGEMENT, DEVICE_ALERT, LIMIT_ALERT, LIST_ALERT, TASK_RUNS
 from support.differential.stages import PLACEHOLDERS, Pair, Stage, is_numeric
 
-MARK = "hw-invalid"
+MARKS = ("hw-invalid", "hw-quality")
 
 
 class Difference(NamedTuple):
@@ -80,12 +80,14 @@ def _keeps_type_of_value(difference: Difference) -> bool:
 
 
 def _marks_invalid_values(difference: Difference) -> bool:
-    """Only the header `hw-invalid` is new, and only where a text has become null."""
+    """Only the headers for invalid readings are new, and only where a text has become null or a number."""
 
     def unmarked(row: dict[str, Any]) -> dict[str, Any]:
         if "$headers" in row:
-            return row | {"$headers": repr(tuple(item for item in literal_eval(row["$headers"]) if item[0] != MARK))}
-        return {name: value for name, value in row.items() if name != "headers" or (value and MARK not in value)}
+            return row | {
+                "$headers": repr(tuple(item for item in literal_eval(row["$headers"]) if item[0] not in MARKS))
+            }
+        return {name: value for name, value in row.items() if name != "headers" or (value and MARKS[0] not in value)}
 
     is_rows = all(isinstance(row, dict) for row in difference.new)
     has_cause = bool(difference.strings) or any(None in pair for pair in difference.pairs)

@@ -107,7 +107,7 @@ class ArchiveScanner:
         ends = self._ends(rows)
         qualities = pc.if_else(is_void(rows, self._null_marking_keys), "bad", pa.scalar(None, pa.string()))
         texts = [field.name for field in rows.schema if field.name.lower() == "quality" and field.type == pa.string()]
-        if texts:
+        if texts or (qualities.null_count < len(rows) and "quality" not in rows.column_names):
             others = [name for name in rows.column_names if name not in texts]
             rows = rows.select(others).append_column("quality", qualities).combine_chunks()
         if (part := extract_numbers(rows, self._selection, self._redactor)) is not None:

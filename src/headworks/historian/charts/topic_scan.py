@@ -16,7 +16,8 @@ from headworks.historian.charts.cache import ExtractCache
 from headworks.historian.charts.extraction import MISSING, QUALITY, Extract, column_at, extract
 from headworks.historian.charts.request import RECORD_TIME, Selection
 from headworks.history.topic_chunks import Chunk, IsMissing, OffsetRanges, chunks_in
-from headworks.model.signals.validity import quality_named, voids_values
+from headworks.model.signals.validity import declared_quality, voids_values
+from headworks.records.doubtful_readings import has_doubt, inherited_quality
 from headworks.records.record_fields import record_filter, redacted_record
 from headworks.records.typed_records import decode_fields
 from headworks.streams.client.interface import KafkaClient
@@ -27,7 +28,7 @@ if TYPE_CHECKING:  # it needs an extra
 
 GROUP_RECORDS = 4000  # decoded at once
 SEARCHED_KEYS_MAX = 16  # each takes a pass over the bytes
-_key, _value, _timestamp = itemgetter(0), itemgetter(1), itemgetter(3)
+_key, _value, _headers, _timestamp = map(itemgetter, range(4))
 SAMPLES, SAMPLE_BYTES_MAX = 10, 16_384  # of each group
 _decode = msgspec.json.Decoder().decode
 
@@ -91,21 +92,26 @@ class TopicScanner:
         def column(path: str) -> Sequence[Any]:
             if path in ("key", RECORD_TIME):
                 return list(map(_key if path == "key" else _timestamp, records))
-            column = column_at(documents, path.partition(".")[2])
-            return self._void(records, column) if path == QUALITY else column
+            if path == QUALITY:
+                return self._void(records, documents, values)
+            return column_at(documents, path.partition(".")[2])
 
         samples = [value for value in values[-SAMPLES:] if value and len(value) <= SAMPLE_BYTES_MAX]
         texts = tuple(sample.decode(errors="replace") for sample in samples)
         return extract(column, selection, self._zone)._replace(samples=texts)
 
-    def _void(self, records: Sequence[Fields], qualities: Sequence[Any]) -> Sequence[Any]:
-        if not any(quality_named(text) == "bad" for text in {text for text in qualities if type(text) is str}):
-            return qualities
-        keys = ((_key(record) or b"").decode(errors="replace") for record in records)
-        return [
-            "bad" if voids_values(text, marks_nulls=key in self._null_marking_keys) else None
-            for key, text in zip(keys, qualities, strict=True)
-        ]
+    def _void(self, records: Sequence[Fields], documents: Sequence[Any], values: Sequence[Any]) -> Sequence[Any]:
+        """The column `QUALITY`."""
+        is_inherited = any(map(inherited_quality, set(map(_headers, records))))
+        if not is_inherited and not has_doubt(values):
+            return ()
+        voided = list[str | None]()
+        for record, document in zip(records, documents, strict=True):
+            own = declared_quality(document) if type(document) is dict else None
+            marks_nulls = own is not None and (_key(record) or b"").decode(errors="replace") in self._null_marking_keys
+            is_void = voids_values(own or inherited_quality(_headers(record)), marks_nulls=marks_nulls)
+            voided.append("bad" if is_void else None)
+        return voided
 
 
 def decode_document(value: bytes | None) -> Any:

@@ -18,6 +18,7 @@ from headworks.history.files.parquet_columns import odd_columns
 from headworks.model.signals.validity import (
     INVALID_HEADER,
     QUALITY,
+    QUALITY_HEADER,
     Quality,
     invalid_fields,
     quality_named,
@@ -33,9 +34,11 @@ def trace_columns(schema: pa.Schema, fields: Collection[str]) -> set[str]:
 
 def has_quality(rows: pa.Table, quality: Quality) -> pa.Array:
     """Whether each row has this quality, in any spelling."""
+    is_inherited = has_header(rows, QUALITY_HEADER, quality)
     if (column := _quality_column(rows)) is None:
-        return pa.repeat(False, len(rows))
-    return _is_one_of(column, [text for text in column.unique().to_pylist() if quality_named(text) == quality])
+        return is_inherited
+    spellings = [text for text in column.unique().to_pylist() if quality_named(text) == quality]
+    return pc.or_(_is_one_of(column, spellings), is_inherited)
 
 
 def is_void(rows: pa.Table, null_marking_keys: pa.Array) -> pa.Array:
@@ -43,10 +46,10 @@ def is_void(rows: pa.Table, null_marking_keys: pa.Array) -> pa.Array:
     is_bad = has_quality(rows, "bad")
     if not (len(null_marking_keys) and pc.any(is_bad).as_py()):
         return is_bad
-    column = _quality_column(rows)
-    assert column is not None
-    voiding = [text for text in column.unique().to_pylist() if voids_values(text, marks_nulls=True)]
-    return pc.if_else(pc.is_in(rows["key"], null_marking_keys), _is_one_of(column, voiding), is_bad)
+    if (column := _quality_column(rows)) is None:
+        return is_bad
+    partial = [text for text in column.unique().to_pylist() if text and not voids_values(text, marks_nulls=True)]
+    return pc.and_not(is_bad, pc.and_(pc.is_in(rows["key"], null_marking_keys), _is_one_of(column, partial)))
 
 
 def has_invalid(rows: pa.Table, fields: Collection[str]) -> pa.Array:
@@ -63,11 +66,12 @@ def has_invalid(rows: pa.Table, fields: Collection[str]) -> pa.Array:
     return reduce(pc.or_, masks, pa.repeat(False, len(rows)))
 
 
-def has_header(rows: pa.Table, name: str) -> pa.Array:
-    """Whether each row's record had this header."""
+def has_header(rows: pa.Table, name: str, value: str | None = None) -> pa.Array:
+    """Whether each row's record had this header, with any value or the given one."""
     if "headers" not in rows.column_names or rows["headers"].type != pa.string():
         return pa.repeat(False, len(rows))
-    return pc.match_substring(rows["headers"], f'"{name}":').fill_null(False)
+    member = f'"{name}":' if value is None else f'"{name}":"{value}"'
+    return pc.match_substring(rows["headers"], member).fill_null(False)
 
 
 def _quality_column(rows: pa.Table) -> pa.ChunkedArray | None:

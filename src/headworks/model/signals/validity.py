@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from typing import Annotated, Any, Literal
 
@@ -16,6 +16,8 @@ import msgspec
 from headworks.model.signals.device_values import PLACEHOLDERS
 
 QUALITY = "quality"  # the field that rates the other fields of its record
+QUALITY_NAMES = (QUALITY, "Quality", "QUALITY")
+QUALITY_HEADER = "hw-quality"  # `bad` or `uncertain`, if a stage has dropped that field
 INVALID_HEADER = "hw-invalid"  # lists the fields that are null because their value was invalid, as a JSON array
 Quality = Literal["good", "uncertain", "bad"]
 SignalKind = Literal["sampled", "on_change", "unknown"]
@@ -64,6 +66,17 @@ def _quality_of_text(text: str) -> Quality:
     if _BAD.match(text):
         return "bad"
     return "uncertain" if _UNCERTAIN.match(text) else "good"
+
+
+def declared_quality(fields: Mapping[str, Any]) -> Any:
+    """The value of a record's field `quality`, or None."""
+    return next((fields[name] for name in QUALITY_NAMES if fields.get(name) is not None), None)
+
+
+def quality_of_values(fields: Mapping[str, Any]) -> Quality:
+    """The declared quality of the fields that have a value. A poller marks a record `bad` for those that are null."""
+    declared = declared_quality(fields)
+    return "good" if declared == "bad" and None in fields.values() else quality_named(declared)
 
 
 def voids_values(quality: Any, *, marks_nulls: bool) -> bool:

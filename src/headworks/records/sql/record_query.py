@@ -22,18 +22,20 @@ from __future__ import annotations
 import re
 import sqlite3
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Sequence, Sized
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import chain, repeat
+from itertools import accumulate, chain, repeat
 from typing import Any
 
 from headworks.errors import Refused
 from headworks.model.records.field_types import FieldTypes
 from headworks.model.records.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.model.signals.device_values import UNSET_BEFORE_MS
+from headworks.model.signals.validity import INVALID_HEADER, QUALITY
 from headworks.model.stage.record_counts import Outcome
+from headworks.records.doubtful_readings import is_rated_down, rated_down, with_doubt_of
 from headworks.records.event_order import order_ms
 from headworks.records.record_groups import RecordGroup
 from headworks.records.sql.comparisons import UNCONVERTED, Comparisons, register_conversions
@@ -81,6 +83,7 @@ class RecordQuery:
     The columns of `lookups` must not change. `edition` is the version of the query's file.
 
     `reload` is called with the lookups that lack a row for a record. If it returns true, the query runs again.
+    With `inherits_doubt`, results are marked as in `doubtful_readings.py`, unless the query reads `quality` itself.
     """
 
     def __init__(
@@ -91,6 +94,7 @@ class RecordQuery:
         reload: Callable[[Collection[str]], bool] = lambda _: False,
         *,
         edition: int = 1,
+        inherits_doubt: bool = False,
     ) -> None:
         self._lookups, self._reload = lookups, reload
         self.state = state_references(sql, lookups.columns if lookups else ())
@@ -105,6 +109,7 @@ class RecordQuery:
             on_strings=self._prepared.clear,
             edition=edition,
         )
+        self._inherits_doubt = inherits_doubt and not self._reader.is_filter and QUALITY not in self._reader.names
         self._earlier = {table: EarlierRows(self.state.columns_of(table)) for table in STATE_TABLES}
         self._sets_key = result_origins(self.sql, {"key": _KEY}).get("key", _KEY) != _KEY
         self._unknown: set[str] = set()
@@ -154,6 +159,7 @@ class RecordQuery:
             state = [*state, *self.state.counter_numbers]
         if self.state.latest:
             state = [*state, *(latest or [None] * len(self.state.latest))]
+        placeholders, words = self._reader.placeholder_count, self._reader.word_count
         layout, values, fields = self._reader.read(record, state)
         self._deadline = 0.0
         prepared = self._prepared.get(layout) or self._prepare(layout)
@@ -188,6 +194,10 @@ class RecordQuery:
         results = [plan.record(row, record, values, fields) for row in rows]
         if results[0].timestamp_ms < UNSET_BEFORE_MS <= record.timestamp_ms:
             self._reader.warn("the query sets a `time` in 1970; a `time` in `fields` would detect unset clocks")
+        is_void = self._reader.word_count > words
+        has_marker = self._reader.placeholder_count > placeholders
+        if self._inherits_doubt and (is_void or has_marker or is_rated_down(record)):
+            return [with_doubt_of(record, result, is_void=is_void, has_marker=has_marker) for result in results]
         return results
 
     def outcome(self, results: Sequence[Record]) -> Outcome:
@@ -220,7 +230,11 @@ class RecordQuery:
 
     def _apply_batch(self, records: Sequence[Record], state: Sequence[list[Any]]) -> list[Record] | None:
         has_schema_id = any(name in (KEY_ID_HEADER, VALUE_ID_HEADER) for name, _ in records[0].headers)
+        counts = self._reader.placeholder_count, self._reader.word_count
         if has_schema_id or (batch := self._reader.read_columns(records, state)) is None:
+            return None
+        has_texts = counts != (self._reader.placeholder_count, self._reader.word_count)
+        if self._inherits_doubt and (has_texts or INVALID_HEADER in dict(records[0].headers)):
             return None
         prepared = self._prepared.get(batch.layout) or self._prepare(batch.layout)
         originals = [_originals(name, batch) for name in prepared.originals]
@@ -244,7 +258,8 @@ class RecordQuery:
                     self.batch_outcomes.setdefault(_outcome(misses.get(index), bool(results[index])), []).append(index)
         if self._reader.is_filter or not any(results):
             return list(chain.from_iterable(map(repeat, records, map(len, results))))
-        return (prepared.plan or self._plan(prepared, batch.layout)).records(results, batch)
+        outputs = (prepared.plan or self._plan(prepared, batch.layout)).records(results, batch)
+        return _with_doubts(records, results, outputs) if self._inherits_doubt and outputs else outputs
 
     def scan(self, group: RecordGroup, digit: str) -> tuple[Batch, str]:
         """The input rows, and a digit that summarises the result of each. This is ten times as fast as `apply_batch`.
@@ -318,6 +333,16 @@ class RecordQuery:
         """The timeout starts at the first call, so a quick query never reads the clock."""
         self._deadline = self._deadline or time.monotonic() + QUERY_S_MAX
         return time.monotonic() > self._deadline and not self._database.in_transaction  # which loads a lookup
+
+
+def _with_doubts(records: Sequence[Record], rows: Sequence[Sized], outputs: list[Record]) -> list[Record]:
+    """`rows` has those of each record, and each row has an output."""
+    if doubtful := list(rated_down(records)):
+        starts = list(accumulate(map(len, rows), initial=0))
+        for index in doubtful:
+            for at in range(starts[index], starts[index + 1]):
+                outputs[at] = with_doubt_of(records[index], outputs[at])
+    return outputs
 
 
 def _outcome(miss: Miss | None, has_results: bool) -> Outcome:

@@ -151,6 +151,7 @@ class RowReader:
         self._on_strings = on_strings
         self._state = {name: name for name in state.names} if state else {}
         self._usage, self._per_record = usage_of(sql), per_record
+        self.placeholder_count = self.word_count = 0  # of the strings that were read in place of numbers
         self.names, self.is_filter = self._usage.names, per_record and self._usage.is_filter
         self.warnings: list[str] = []
         self._ordered_with = compared_columns(sql, by_order=True)
@@ -363,8 +364,10 @@ class RowReader:
         if NUMERIC.fullmatch(text) or "typeof" in self.names:
             return text
         if is_placeholder(text):
+            self.placeholder_count += 1
             self.warn(placeholder_warning(column))
             return None
+        self.word_count += column.casefold() in self._usage.in_arithmetic
         self.warn(f"`{column}` has non-numeric strings, which arithmetic treats as 0 or truncates")
         return text
 

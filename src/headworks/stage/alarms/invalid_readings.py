@@ -11,12 +11,13 @@ from typing import Any
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.alarms.thresholds import fields_in
 from headworks.model.signals.device_values import NUMERIC
-from headworks.model.signals.validity import QUALITY, is_outage_marker
+from headworks.model.signals.validity import QUALITY, is_outage_marker, quality_of_values
+from headworks.records.doubtful_readings import inherited_quality, is_rated_down, with_quality_field
 from headworks.records.sql.predicates import Comparison, bare_field
 from headworks.records.sql.rows import plain_value
 from headworks.records.sql.statements import ALONE
 from headworks.records.typed_records import decode_fields, encode_exact
-from headworks.signals.readings import is_word, quality_of, quality_of_values
+from headworks.signals.readings import is_word, quality_of
 from headworks.stage.alarms.alarm_text import field_of, number_of
 from headworks.streams.log.record_batch import Record
 
@@ -34,7 +35,10 @@ class InvalidReadings:
         """A record with `quality` as the device list shows it, unless the rule names the record's own spelling."""
         if record.value is None:
             return record
-        quality, fields = quality_of(record.value), decode_fields(record.value, decimals=True)
+        quality, fields = (
+            quality_of(with_quality_field(record.value, record.headers)),
+            decode_fields(record.value, decimals=True),
+        )
         if fields is None:
             value = plain_value(record)
             if isinstance(value, bytes) or str(value).lstrip().startswith("{"):
@@ -50,9 +54,11 @@ class InvalidReadings:
 
     def is_doubtful(self, record: Record) -> bool:
         """Whether the whole record has bad or uncertain quality."""
-        if self._tests_quality or QUALITY.encode() not in (record.value or b""):
+        if self._tests_quality:
             return False
-        return quality_of_values(decode_fields(record.value) or {}) != "good"
+        if inherited_quality(record.headers):
+            return True
+        return is_rated_down(record) and quality_of_values(decode_fields(record.value) or {}) != "good"
 
     def lacks_input(self, comparison: Comparison, record: Record) -> bool:
         """Whether a comparison reads an outage marker, or compares text with a number, as in `'E-17' < 3`."""

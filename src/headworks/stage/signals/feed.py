@@ -34,6 +34,7 @@ from headworks.model.signals.device_readings import (
     TopicMark,
 )
 from headworks.model.signals.validity import Recovery
+from headworks.records.doubtful_readings import with_quality_field
 from headworks.records.event_order import RETAINED, is_imported
 from headworks.signals.intervals import after_gap, message_gap_s
 from headworks.stage.signals.topic_tail import shape_of, written_since
@@ -98,7 +99,8 @@ class DeviceFeed:
                 cadence = after_gap(previous.cadence, gap_s, is_repetition=value == previous.value)
             else:
                 cadence = _NO_CADENCE
-            latest.append(LatestRecord(key, shape, value, time_ms, number, now_s, cadence, is_retained))
+            rated = with_quality_field(value, headers) if needs_cadence and headers else value
+            latest.append(LatestRecord(key, shape, rated, time_ms, number, now_s, cadence, is_retained))
         latest.sort(key=attrgetter("number"))
         with self._lock:
             self._latest.update(latest)
@@ -155,7 +157,7 @@ class DeviceFeed:
             LatestRecord(
                 (record.key or b"").decode("utf-8", "replace"),
                 shape_in(record.key, record.value),
-                record.value,
+                with_quality_field(record.value, record.headers),
                 record.timestamp_ms,
                 0,
                 min(before_s, epoch_s + record.timestamp_ms / 1000),

@@ -27,6 +27,7 @@ from headworks.model.records.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.model.signals.device_readings import KEY_BYTES_MAX
 from headworks.model.signals.validity import INVALID_HEADER, invalid_header
 from headworks.model.stage.specs import FORMAT_FIELD
+from headworks.records.doubtful_readings import rated_down, with_doubt_of
 from headworks.records.typed_records import (
     CACHED_HEADERS_MAX,
     DEPTH_MAX,
@@ -115,6 +116,8 @@ class Interpreter:
         for index, names in self._invalid_fields(raw, columns).items():
             header = INVALID_HEADER, invalid_header(names).encode()
             results[index] = results[index]._replace(headers=(*results[index].headers, header))
+        for index in rated_down(inputs):
+            results[index] = with_doubt_of(inputs[index], results[index])
         if payloads and None in values:  # tombstones
             results = [old if old.value is None else new for old, new in zip(inputs, results, strict=True)]
         if empty:

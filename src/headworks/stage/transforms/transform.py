@@ -120,7 +120,7 @@ class Sql:
         self, sql: str, types: FieldTypes = NO_TYPES, lookups: Lookups | None = None, *, edition: int = 1
     ) -> None:
         self.lookups = lookups
-        self._new_query = partial(RecordQuery, sql, types, edition=edition)
+        self._new_query = partial(RecordQuery, sql, types, edition=edition, inherits_doubt=True)
         self._query = self._new_query()
         self._coverage = Coverage(self._query.sql)
 

@@ -1,0 +1,71 @@
+"""Carries the invalidity of a reading into the records that are derived from it. Pure.
+
+`select level * 100 as cm` drops the field `quality`, and would turn a failed sensor's 0 into a valid one. Values stay
+as the query makes them, so the doubt travels in a header. Read first: `model/signals/validity.py`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+
+from headworks.model.signals.validity import (
+    INVALID_HEADER,
+    QUALITY,
+    QUALITY_HEADER,
+    Quality,
+    declared_quality,
+    invalid_header,
+    quality_of_values,
+)
+from headworks.records.typed_records import decode_fields
+from headworks.streams.log.record_batch import Headers, Record
+
+_NOT_GOOD = re.compile(rb'(?:uality|UALITY)"\s*:\s*"(?![Gg]ood)')
+
+
+def is_rated_down(record: Record) -> bool:
+    """A quick test, which every record passes that has bad quality or invalid fields."""
+    return bool(_NOT_GOOD.search(record.value or b"")) or any(name == INVALID_HEADER for name, _ in record.headers)
+
+
+def has_doubt(values: Iterable[bytes | None]) -> bool:
+    """Whether any of these values may have another quality than good."""
+    return bool(_NOT_GOOD.search(b"\0".join(filter(None, values))))
+
+
+def rated_down(records: Sequence[Record]) -> Iterator[int]:
+    """The positions of the records that have another quality than good. Most batches need only one search."""
+    if has_doubt([record.value for record in records]):
+        yield from (index for index, record in enumerate(records) if _NOT_GOOD.search(record.value or b""))
+
+
+def with_doubt_of(source: Record, result: Record, *, is_void: bool = False, has_marker: bool = False) -> Record:
+    """Mark a result with the quality of its source or, if only some values of that are invalid, mark its nulls.
+
+    It `is_void` if the query has computed with text, and `has_marker` if it has read an outage marker as null.
+    """
+    if (fields := decode_fields(result.value)) is None or declared_quality(fields) is not None:
+        return result
+    given = decode_fields(source.value) or {}
+    quality: Quality = "bad" if is_void else quality_of_values(given)
+    added: dict[str, str] = {QUALITY_HEADER: quality} if quality != "good" else {}
+    has_invalid = has_marker or declared_quality(given) == "bad" or INVALID_HEADER in dict(source.headers)
+    if has_invalid and quality != "bad" and (nulls := [name for name, value in fields.items() if value is None]):
+        added[INVALID_HEADER] = invalid_header(nulls)
+    kept = tuple(header for header in result.headers if header[0] not in added)
+    return result._replace(headers=(*kept, *((name, text.encode()) for name, text in added.items())))
+
+
+def inherited_quality(headers: Headers) -> str:
+    """The quality of the reading from which a record was derived; empty if it was good."""
+    return next(((value or b"").decode(errors="replace") for name, value in headers if name == QUALITY_HEADER), "")
+
+
+def with_quality_field(value: bytes, headers: Headers) -> bytes:
+    """A value that declares its inherited quality itself."""
+    if (QUALITY_HEADER, b"bad") in headers or (QUALITY_HEADER, b"uncertain") in headers:
+        fields = decode_fields(value)
+        if fields and declared_quality(fields) is None:
+            return b'%b,"%b":"%b"}' % (value.rstrip()[:-1], QUALITY.encode(), inherited_quality(headers).encode())
+    return value
