@@ -91,7 +91,7 @@ class Layout:
     SECRET_HISTORY = "runtime/system/secret-history"  # the secret values that runs have received, for redaction
     STAGE_INCIDENTS = "runtime/system/stage-incidents.json"  # unacknowledged incidents of stages and other readers
     READER_LOSSES = "runtime/system/reader-losses.json"  # the missed records that were already reported as incidents
-    STAGE_MEMORY = "runtime/system/stage-memory.json"  # stages' MQTT sessions, type checksums and past positions
+    STAGE_MEMORY = "runtime/system/stage-memory.json"  # stages' MQTT sessions, checksums, positions and releases
     LOGGED_INCIDENTS = "runtime/system/logged-incidents.json"  # the last log lines that were reported as incidents
     PROCESS_FAILURES = "runtime/system/process-failures.json"  # the crashes and hangs of the last hour
     NOTIFICATIONS = "runtime/system/notifications.json"  # the alerts that each destination has or awaits

@@ -43,7 +43,8 @@ def until_the_stage_stops(folder: Path, values: Sequence[Any], transform: Transf
 def test_fields_may_be_added_removed_or_null(tmp_path: Path) -> None:
     files(tmp_path, [{"a": 0.0, "b": None}, {"a": 0.5, "b": 2, "c": True}, {"a": None}], 1)
     assert [column(tmp_path, name) for name in "abc"] == [[0, 0.5, None], [None, 2, None], [None, True, None]]
-    assert pq.read_schema(max(tmp_path.glob("*.parquet"))).names == ["key", "time", "a", "b", "c"]
+    assert pq.read_schema(max(tmp_path.glob("*.parquet"))).names == ["key", "time", "a", "b", "c", "headers"]
+    assert column(tmp_path, "headers") == [None, None, '{"hw-invalid":"[\\"a\\"]"}']
 
 
 def test_a_field_that_was_text_stays_text_also_after_a_restart(tmp_path: Path) -> None:

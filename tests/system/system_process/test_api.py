@@ -253,9 +253,9 @@ def test_responses_match_the_api_description(platform: Platform) -> None:
     values = {"name": "web.1", "id": request, "app": "main", "table": "recipes", "topic": "raw", "group": "readers"}
     values["destination"] = "unknown"
     queries = {"/v1/logs": "?name=web", "/v1/groups/{group}/offsets": "?topic=raw"}
-    queries["/v1/devices/labels"] = "?topic=raw"
+    queries["/v1/devices/labels"] = queries["/v1/signals/spans"] = "?topic=raw"
     of_clusters = ("/v1/nodes/topics", "/v1/nodes/store/", "/v1/nodes/{name}/", "/v1/replicated/")
-    needs_more = ("/v1/self/stage", "/v1/stages/", "/v1/episodes/", *of_clusters)
+    needs_more = ("/v1/self/stage", "/v1/self/alarms", "/v1/stages/", "/v1/episodes/", *of_clusters)
     described = 0
     for path, calls in document["paths"].items():
         answer = calls.get("get", {}).get("responses", {}).get("200", {}).get("content", {}).get("application/json")

@@ -38,7 +38,7 @@ from headworks.model.signals.device_values import is_placeholder
 from headworks.model.signals.validity import INVALID_HEADER, invalid_fields, invalid_header
 from headworks.records.sql.rows import text_or_bytes
 from headworks.records.sql.statements import METADATA_COLUMNS
-from headworks.records.typed_records import decode_fields, field_text
+from headworks.records.typed_records import decode_fields, field_text, raw_types
 from headworks.streams.log.record_batch import Record
 
 TIME = pa.timestamp("ms", "UTC")
@@ -183,12 +183,13 @@ def _nulled_placeholders(given: list[Any], stored: list[Any]) -> list[int]:
 
 
 def _null_readings(records: Sequence[Record], arrays: dict[str, pa.Array]) -> Iterator[tuple[int, list[str]]]:
-    """The rows and fields of a device's records that consist of nulls."""
+    """The rows and fields of a device's records that consist of nulls. A stage that declares types marks its own."""
     fields = [array for name, array in arrays.items() if name not in METADATA_COLUMNS]
     if fields and all(array.null_count for array in fields):
         presences = zip(*(array.is_valid().to_pylist() for array in fields), strict=True)
         for row in (row for row, has_value in enumerate(map(any, presences)) if not has_value):
-            if records[row].key and (names := list(decode_fields(records[row].value) or ())):
+            record = records[row]
+            if record.key and raw_types(record) is None and (names := list(decode_fields(record.value) or ())):
                 yield row, names
 
 
