@@ -2,7 +2,8 @@
 
 1. A value that is shown as good is its signal's last reading, and is valid.
 2. Once delays have elapsed, every valid value that violates a rule has an open alarm, which keeps its acknowledgement,
-   whatever the order of edits, restarts and crashes. No alarm recovers without a valid reading.
+   whatever the order of edits, restarts and crashes. No alarm recovers without a valid reading. A retained
+   message supersedes no live reading, and a rename repeats no violation that has ended.
 3. A device that is known to have failed has exactly one open alert.
 """
 
@@ -40,6 +41,7 @@ class Observer:
         self._violating_since_s = self._failed_since_s = inf
         self._is_acknowledged = self._was_overdue = self._has_shown_number = False
         self._edit = platform.edit
+        self._edited_s = -inf  # when the rule got its limit; a new rule looks back
 
     def faults(self, stored: Sequence[Stored]) -> Iterator[str]:
         platform = self._platform
@@ -47,6 +49,8 @@ class Observer:
             self._violating_since_s = self._failed_since_s = inf
             return
         own = [record for record in stored if record.key == self._device.key]
+        if self._last is not None and not self._last.is_retained:
+            own = [record for record in own if not record.is_retained]
         valid = [record for record in (self._last_valid, *own) if record and record.value is not None]
         self._last = own[-1] if own else self._last
         self._last_valid = valid[-1] if valid else None
@@ -105,9 +109,14 @@ class Observer:
         platform, edit = self._platform, self._platform.edit
         is_violating = self._violates(last) and not self._is_overdue(last)
         is_renamed = edit is not None and (self._edit is None or edit.name != self._edit.name)
-        has_recovered = ("resolved", last.key) in platform.transitions and not is_renamed  # a new rule looks back
-        if has_recovered and all(map(self._violates, valid)):
+        has_recovered = ("resolved", last.key) in platform.transitions
+        if has_recovered and not is_renamed and all(map(self._violates, valid)):
             yield "an alarm has recovered without a valid reading"
+        has_same_past = self._edit is not None and self._edited_s < platform.now_s - current_values.HISTORY_S
+        if has_recovered and is_renamed and has_same_past and last.stored_s < platform.now_s:
+            yield "a rename has repeated a violation that had ended"
+        if edit != self._edit and not (is_renamed and self._edit):
+            self._edited_s = platform.now_s
         if not all(map(self._violates, valid)) or (is_renamed and not is_violating):
             self._is_acknowledged = False
         if not is_violating or edit != self._edit or not all(map(self._violates, valid)):

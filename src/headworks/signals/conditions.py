@@ -10,7 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from headworks.model.alarms.alerts import Alert
+from headworks.foundation.control_characters import escape_controls
+from headworks.model.alarms.alerts import Alert, Problem
 from headworks.model.alarms.rules import alarm_id
 from headworks.model.health.conditions import Condition, Kind
 from headworks.model.signals.devices import DeviceGroup, device_id, gateway_id, other_devices_id, split_device_id
@@ -70,6 +71,54 @@ def device_resolution(table: DeviceTable, state: State, id: str, text: str) -> s
     if key and (key in stage.status.faults or key in stage.overdue or _awaits_reading(stage, key, table.clock())):
         return ""
     return f"resolved: {text or id}"
+
+
+def silence_predecessors(table: DeviceTable, alerts: Mapping[str, Alert]) -> dict[str, Alert]:
+    """The acknowledged alerts of dead devices, by the IDs of the alarms on silence that replace them.
+
+    The alarm of a whole topic is acknowledged only if all its devices are.
+    """
+    if not any(alert.taken_by and alert.problem.kind == Kind.DEVICE for alert in alerts.values()):
+        return {}
+    predecessors = dict[str, Alert]()
+    for rule, devices in _watched_devices(table).items():
+        acknowledged = {
+            (name, key): alert
+            for name, key in devices
+            if (alert := alerts.get(device_id(name, key))) and alert.taken_by
+            if table.stages[name].is_overdue(key, table.clock())
+        }
+        predecessors |= {alarm_id(rule, key): alert for (_, key), alert in acknowledged.items()}
+        if len(acknowledged) == len(devices):
+            predecessors[alarm_id(rule, "")] = acknowledged[devices[0]]
+    return predecessors
+
+
+def with_only_device(table: DeviceTable, problems: Mapping[str, Problem]) -> dict[str, Problem]:
+    """If a rule on silence watches one device, its alarm is that of the whole topic. Name the device in it."""
+    named = dict(problems)
+    rules = (rule for stage in table.stages.values() for rule in stage.settings.silence_rules)
+    if any(alarm_id(rule.name, "") in problems for rule in rules):
+        for rule, devices in _watched_devices(table).items():
+            if (
+                (problem := problems.get(alarm_id(rule, "")))
+                and len(devices) == 1
+                and devices[0][1] not in problem.text
+            ):
+                named[problem.about] = replace(
+                    problem, text=f"{problem.text}; affects {escape_controls(devices[0][1])}"
+                )
+    return named
+
+
+def _watched_devices(table: DeviceTable) -> dict[str, list[tuple[str, str]]]:
+    """The stages and keys of the devices of each rule on silence."""
+    devices = dict[str, list[tuple[str, str]]]()
+    for name, stage in table.stages.items():
+        for key in stage.latest.by_key if stage.settings.silence_rules else ():
+            for rule in stage.silence_rules(key):
+                devices.setdefault(rule.name, []).append((name, key))
+    return devices
 
 
 def _silence_alarm(stage: StageDevices, key: str, alerts: Mapping[str, Alert]) -> str:

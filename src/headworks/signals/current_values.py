@@ -29,9 +29,11 @@ def rule_start(table: DeviceTable, spec: PlatformSpec, topic: str, key_pattern: 
     upstream, now_s = upstream_stages(spec, topic), table.clock()
     local = {name: table.stages[name] for name in upstream if name in table.stages}
     stored, devices, removed = [], dict[str, KnownDevice](), dict[str, float]()
+    unconfirmed = dict[str, bool]()
     for name, stage in local.items():
         collected, status = stage.collected_keys(), stage.status
-        collecting_s = 0.0 if table.outage(name) else now_s - status.connected_s
+        outage = table.outage(name)
+        collecting_s = 0.0 if outage else now_s - status.connected_s
         for key in stage.latest.by_key:
             if key_pattern and not fnmatchcase(key, key_pattern):
                 continue
@@ -42,6 +44,7 @@ def rule_start(table: DeviceTable, spec: PlatformSpec, topic: str, key_pattern: 
             age_s = now_s - records[-1].stored_s
             if key not in devices or age_s < devices[key].age_s:
                 devices[key] = KnownDevice(age_s, min(age_s, collecting_s), stage.is_overdue(key, now_s))
+                unconfirmed[key] = bool(outage) or stage.is_stale(key, now_s)
             if stage.header.topic == topic:
                 stored += [(record, status.is_subscription) for record in records]
     stored.sort(key=lambda entry: (entry[0].stored_s, entry[0].number))
@@ -49,10 +52,14 @@ def rule_start(table: DeviceTable, spec: PlatformSpec, topic: str, key_pattern: 
     has_all = all(name in local and local[name].header.topic == topic for name in writers)
     return RuleStart(
         _origin(spec, topic, list(upstream.values()), is_in_table=bool(writers) and has_all),
-        [KnownRecord(item.key, item.shape, item.value, item.time_ms, is_ordered) for item, is_ordered in stored],
+        [
+            KnownRecord(item.key, item.shape, item.value, item.time_ms, is_ordered, item.is_retained)
+            for item, is_ordered in stored
+        ],
         devices,
         {key: until for key, until in removed.items() if key not in devices},
         is_settled=all(stage.has_reported and stage.missing_since is None for stage in local.values()),
+        unconfirmed=frozenset(filter(unconfirmed.get, unconfirmed)),
     )
 
 

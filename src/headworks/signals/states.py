@@ -141,7 +141,8 @@ class StageDevices:
                 is_new = mark.producer_id >= 0 or record.key in self.latest.by_key  # or it may be another stage's
             else:
                 is_same = (known.time_ms, known.value) == (record.time_ms, record.value)
-                is_new = not is_same and known.stored_s < self.status.started_s
+                is_earlier = known.stored_s < self.status.started_s
+                is_new = (not is_same and is_earlier) or (known.is_retained and not record.is_retained)
                 if not (is_new or is_same or self.status.is_exhaustive):  # the current run has replaced it
                     self._learn_numeric(record, shared)
             if is_new:
@@ -162,6 +163,8 @@ class StageDevices:
         invalid, shared = self.invalid & self.latest.by_key.keys(), dict[frozenset[str], frozenset[str]]()
         for record in reversed(recent):
             self._learn_numeric(record, shared)
+            if record.is_retained and not self.records(record.key)[-1].is_retained:
+                continue
             if self.quality(record) == "bad":
                 invalid.add(record.key)
             else:
@@ -264,6 +267,11 @@ class StageDevices:
         """Whether the latest record of a sampled device has expired."""
         records = self.records(key)
         return bool(records) and now_s - records[-1].stored_s > self._tolerated_s(self._interval_s(records))
+
+    def is_stale(self, key: str, now_s: float) -> bool:
+        """Whether a device's latest record is overdue or unconfirmed."""
+        records = self.records(key)
+        return bool(self._staleness(records[-1], self._interval_s(records), now_s))
 
     def find_overdue(self) -> None:
         """Update `overdue` as of the last report, so that a frozen stage is not blamed on its devices."""

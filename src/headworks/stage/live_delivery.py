@@ -30,6 +30,7 @@ from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
 
 MARK_S, IDLE_MARK_S = 10.0, 300.0  # between the marks of a stage that writes, and of one that does not
+BLOCKED_S = 20.0  # a longer step keeps changes from the device table, as when the broker of the topic is frozen
 _FILTER = re.compile(r"\b(where|join)\b", re.IGNORECASE)
 
 
@@ -64,7 +65,7 @@ class LiveSourceDelivery(Delivery):
         self.feed.observe(
             replace(
                 status,
-                outage=self.progress.problem or status.outage or ("" if connected_s else CONNECTING),
+                outage=self.progress.problem or status.outage or (self._blockage() if connected_s else CONNECTING),
                 connected_s=connected_s,
                 recovery=recovery,
                 may_drop_records=self._may_filter and not status.reports_changes,
@@ -73,6 +74,11 @@ class LiveSourceDelivery(Delivery):
             )
         )
         self.feed.send()
+
+    def _blockage(self) -> str:
+        since = self._busy_since
+        is_blocked = since is not None and time.monotonic() - since > BLOCKED_S
+        return f"the stage is blocked while it writes to {self._topic}" if is_blocked else ""
 
     def report_stop(self) -> None:
         """Send the last records, once the delivery's thread has ended."""

@@ -382,6 +382,31 @@ def test_several_filters_can_change(broker: Running, hub: Mosquitto, topic: str,
     assert values(broker.address, topic) == [1, 2, 3, 4]
 
 
+@pytest.mark.parametrize("version", ["5", "3.1.1"])
+def test_a_changed_filter_repeats_no_retained_message(
+    broker: Running, hub: Mosquitto, topic: str, start: Start, version: str
+) -> None:
+    hub.publish("a/1", [1], retain=True)
+    hub.publish("b/1", [3], retain=True)
+    first = deliver(start(f"{hub.url}/a/#?version={version}"), 1)
+    hub.publish("a/1", [2])
+    deliver(first, 2)._close()
+    second = start(f"{hub.url}/+/1?version={version}")
+    hub.publish("a/1", [4])
+    deliver(second, 2)
+    assert values(broker.address, topic) == [1, 2, 3, 4]
+
+
+def test_a_device_with_qos_0_among_others_is_named(hub: Mosquitto, start: Start) -> None:
+    first = start(f"{hub.url}/#")
+    hub.publish("belt/0", [1], qos=0)
+    assert not deliver(first, 1).advice
+    hub.publish("belt/1", [2])
+    assert deliver(first, 2).advice.startswith("belt/0 is published with QoS 0")
+    first._close()
+    assert start(f"{hub.url}/#").advice == first.advice
+
+
 def test_parts_of_the_topic_become_fields(
     broker: Running, hub: Mosquitto, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,6 +18,8 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.core.alarms.alerts import Findings, Memory, judge
+from headworks.core.alarms.episode_log import EpisodeLog
+from headworks.core.alarms.episode_recording import EpisodeRecording, RuleSource
 from headworks.core.turn import step
 from headworks.model.alarms.alerts import AlertAcknowledged
 from headworks.model.alarms.rules import split_alarm_id
@@ -38,7 +40,7 @@ from headworks.streams.client.interface import END, START
 from headworks.streams.log.record_batch import Record
 from headworks.system.alarms.alerts import _problem as problem_of
 from headworks.system.alarms.rule_conditions import rule_conditions, rule_resolution
-from headworks.system.alarms.rule_relations import former_alerts, predecessors, with_rule_relations
+from headworks.system.alarms.rule_relations import former_alerts, former_recoveries, predecessors, with_rule_relations
 from support.config import loaded_from
 from support.plant_model.plant import Plant, RuleEdit, Stored, epoch_ms
 
@@ -104,6 +106,7 @@ class Rule:
                 rule.reset(is_rewound=False)
         self._store = rule.store
         rule.restore()
+        rule.begin_backlog(self._platform.rule_start(stage.rule))
 
     def run(self, elapsed_s: float) -> list[Record]:
         rule, topic = self.rule, self._platform.topic.records
@@ -116,6 +119,10 @@ class Rule:
         if rule.is_starting:
             transitions += rule.judge_current(self._platform.current_values(self.stage.rule))
         transitions += rule.check_timers(rule.timers.now, rule.timers.heard_s)
+        rule.end_backlog()
+        for violation in rule.unreported.oldest():
+            source = RuleSource(self.stage.rule, TOPIC)
+            self._platform.episodes.record_violation(source, violation, {}, self._platform.time())
         rule.unreported.remove(rule.unreported.oldest())
         rule.store.commit()
         return transitions
@@ -130,6 +137,7 @@ class Platform:
         self.edit: RuleEdit | None = None
         self.transitions = list[tuple[str, str]]()
         self.is_running = False
+        self.episodes = EpisodeRecording(EpisodeLog())
         self._edit_count = 0
         self._spec = self._configuration()
         self._rules = dict[str, Rule]()
@@ -149,10 +157,14 @@ class Platform:
     def devices(self) -> list[Device]:
         return select(self._table, DeviceFilter(), slice(None)).devices
 
-    def current_values(self, rule: Any) -> Any:
+    def rule_start(self, rule: Any) -> Any:
         start = rule_start(self._table, self._spec, TOPIC, rule.key)
         inherited = frozenset(split_alarm_id(id)[1] for id in former_alerts(self._known_state(), rule.basis(TOPIC)))
-        return current_values(replace(start, inherited=inherited), TopicTail(), self.topic, TOPIC)
+        ends = former_recoveries(self._known_state(), self.episodes.log.episodes.values(), rule.basis(TOPIC))
+        return replace(start, inherited=inherited, reported_until=ends)
+
+    def current_values(self, rule: Any) -> Any:
+        return current_values(self.rule_start(rule), TopicTail(), self.topic, TOPIC)
 
     def acknowledge(self, id: str) -> None:
         self._commit(AlertAcknowledged(id, "ada"))

@@ -40,6 +40,10 @@ def alerts(here: Site) -> dict[str, Any]:
     return {alert["about"]: alert for alert in Client(here.home).call("GET", "/v1/alerts?all=1")["alerts"]}
 
 
+def episodes_of(here: Site, rule: str) -> list[Any]:
+    return [item for item in here.hw("alert", "history", "--json").good().json["episodes"] if item["rule"] == rule]
+
+
 def with_both_marks(snapshot: bytes) -> bytes:
     has_both = sum(bool(stage["mark"]) for stage in msgspec.msgpack.decode(snapshot).values()) == 2
     return snapshot if has_both else b""
@@ -75,20 +79,26 @@ def test_current_values_survive_a_crash_and_are_judged_by_an_edited_rule() -> No
         here.hw("apply").good()
         wait_for(lambda: {"rule:high:tanks/1", "rule:full:tanks/1"} <= alerts(here).keys())
         alarm = alerts(here)["rule:high:tanks/1"]
-        episodes = here.hw("alert", "history", "--json").good().json["episodes"]
-        assert alarm["since_at"] == round(next(item["since_at"] for item in episodes if item["rule"] == "high"), 3)
+        assert alarm["since_at"] == round(episodes_of(here, "high")[0]["since_at"], 3)
         here.hw("alert", "ack", "rule:high:tanks/1").good()
 
+        broker.publish("tanks/2", [b'{"level": 3.6}'])
+        wait_for(lambda: ("AlertRaised", "rule:high:tanks/2") in receiver.alerts("/pager"))
+        broker.publish("tanks/2", [b'{"level": 1.0}'])
         broker.publish("tanks/1", [b'{"level": 0, "quality": "BadSensorFailure"}'])
         wait_for(lambda: "device:main/tanks:tanks/1" in alerts(here))
+        wait_for(lambda: any(item["outcome"] == "recovered" for item in episodes_of(here, "high")))
         here.write(platform("overflow", 2.5))
         here.hw("apply").good()
-        wait_for(lambda: ("AlertSolved", "rule:high:tanks/1") in receiver.alerts("/pager"))
+        wait_for(lambda: "rule:high:tanks/1" not in alerts(here))
         wait_for(lambda: alerts(here)["rule:overflow:tanks/1"]["taken_by"])
         assert alerts(here)["rule:overflow:tanks/1"]["state"] == "active"
 
         broker.stop(signal.SIGKILL)
         wait_for(lambda: ("AlertRaised", "stage:main/tanks") in receiver.alerts("/pager"))
+        assert len(episodes_of(here, "overflow")) == 1, "a rename repeats no violation that has ended"
+        assert not [id for _, id in receiver.alerts("/pager") if id.startswith("rule:overflow")]
+        assert ("AlertSolved", "rule:high:tanks/1") not in receiver.alerts("/pager")
         broker.start()
         wait_for(lambda: devices(here)["doors/1"] == ("main/doors", "stale", True), "the effect of a lost session")
 

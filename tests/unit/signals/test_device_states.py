@@ -14,9 +14,16 @@ import pytest
 
 from headworks.foundation.redact import Redactor
 from headworks.model.alarms.alerts import Alert, Problem
-from headworks.model.health.conditions import Condition, ConditionRegistry
+from headworks.model.health.conditions import Condition, ConditionRegistry, Kind
 from headworks.model.signals.device_readings import DeviceFault, DeviceUpdate, SourceStatus
-from headworks.signals.conditions import LISTED_MAX, device_conditions, with_devices
+from headworks.records.event_order import RETAINED
+from headworks.signals.conditions import (
+    LISTED_MAX,
+    device_conditions,
+    silence_predecessors,
+    with_devices,
+    with_only_device,
+)
 from headworks.signals.last_seen import LastSeen
 from headworks.signals.search import Device, DeviceFilter, select
 from headworks.signals.table import DeviceTable
@@ -404,3 +411,31 @@ def test_a_silent_device_of_unknown_kind_is_in_doubt(tmp_path: Path, keys: str, 
     plant.after(600)
     (device,) = plant.devices()
     assert (device.state, device.kind, bool(device.doubt)) == ("good", kind, kind == "unknown")
+
+
+@pytest.mark.parametrize("payload", [b'{"level": 1}', b'{"level": 1, "quality": "bad"}'])
+@pytest.mark.parametrize("arrival", ["in the same batch", "later", "after a restart"])
+def test_a_retained_message_does_not_replace_a_live_value(tmp_path: Path, payload: bytes, arrival: str) -> None:
+    plant, live = Plant(tmp_path, "device_interval: changes"), Record(b"tank", b'{"level": 4}')
+    plant.feed.add([live])
+    plant.report()
+    if arrival == "after a restart":
+        plant.start_stage()
+    plant.feed.add([live] * (arrival == "in the same batch") + [Record(b"tank", payload, (RETAINED,))])
+    plant.report()
+    (device,) = plant.devices()
+    assert (device.state, [item.value for item in device.readings if item.field == "level"]) == ("good", [4])
+    assert not plant.failures()
+
+
+@pytest.mark.parametrize(("pattern", "has_one_device"), [("oven-1*", True), ("oven-*", False)])
+def test_a_rule_on_silence_takes_over_the_acknowledgement(tmp_path: Path, pattern: str, has_one_device: bool) -> None:
+    rule = f"alerts: {{rules: {{quiet: {{topic: readings, key: '{pattern}', silent_for: 8s}}}}}}"
+    plant = Plant(tmp_path, "device_interval: 2s", rule)
+    plant.after(0, **{"oven-1": 180, "oven-2": 180})
+    plant.after(60)
+    dead = Alert(Problem(f"device:{STAGE}:oven-1", "stale", kind=Kind.DEVICE), 0, 0, 0, taken_by="ada")
+    expected = dict.fromkeys(["rule:quiet:oven-1", "rule:quiet"][: 1 + has_one_device], dead)
+    assert silence_predecessors(plant.table, {dead.problem.about: dead}) == expected
+    named = with_only_device(plant.table, {"rule:quiet": Problem("rule:quiet", "no records")})
+    assert named["rule:quiet"].text == "no records" + "; affects oven-1" * has_one_device

@@ -74,6 +74,7 @@ def judge(
     for id in raised.keys() & findings.predecessors.keys():
         old = findings.predecessors[id]
         raised[id] = replace(raised[id], taken_by=old.taken_by, taken_at=now.wall, note=old.note, taken_serial=1)
+        raised[id] = replace(raised[id], formerly=old.formerly or old.problem.about)
     solved = dict[str, str]()
     untold = {id for id, alert in alerts.items() if _retell_in_s(alert, settings, now) < inf}
     for subject, reason in findings.well.items():
@@ -241,7 +242,8 @@ def record_changes(draft: Draft, event: AlertsSeen, now: Now) -> None:
     for alert in event.raised:
         if (subject := alert.problem.about) not in draft.alerts:
             _put_alert(draft, subject, alert)
-            _record(draft, "AlertRaised", alert, now, raised_text(alert.problem))
+            recorded = replace(alert, is_quiet=True) if alert.formerly else alert
+            _record(draft, "AlertRaised", recorded, now, raised_text(alert.problem))
     for change in event.changed:
         if (stored := draft.alerts.get(change.problem.about)) is not None:
             alert = stored.changed(change, event.at or now.wall)

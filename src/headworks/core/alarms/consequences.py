@@ -8,6 +8,8 @@ from headworks.model.health.conditions import Condition, Kind
 from headworks.model.state import State
 
 COMMON_CAUSES = frozenset({"topics:broker", "topics:cluster", "store:writes"})
+HUNG_BROKER = "hung:broker"
+STALL_PREFIXES = ("stage:", "stage-warning:", "stage-delay:")  # of the IDs with which stages report a hung broker
 SERVICE_PREFIXES = ("", "hung:")  # of the IDs of a service's conditions
 
 
@@ -18,12 +20,18 @@ def consequences(state: State, conditions: Collection[Condition]) -> set[str]:
     """
     causes = {condition.id for condition in conditions if not condition.pending} | state.alerts.keys()
     causes |= {condition.id for condition in conditions if f"crashes:{condition.id}" in causes}  # between two crashes
-    return _further_late_rules(state, conditions) | {
-        condition.id
-        for condition in conditions
-        if condition.kind == Kind.STAGE and not condition.node and condition.id not in state.alerts
-        if not causes.isdisjoint(_possible_causes(state, condition))
-    }
+    new = {condition.id for condition in conditions if not condition.node} - state.alerts.keys()
+    stalled = {id for id in new if id.startswith(STALL_PREFIXES)} if HUNG_BROKER in causes else set()
+    return (
+        stalled
+        | _further_late_rules(state, conditions)
+        | {
+            condition.id
+            for condition in conditions
+            if condition.kind == Kind.STAGE and not condition.node and condition.id not in state.alerts
+            if not causes.isdisjoint(_possible_causes(state, condition))
+        }
+    )
 
 
 def _further_late_rules(state: State, conditions: Collection[Condition]) -> set[str]:

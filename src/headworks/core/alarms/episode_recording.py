@@ -74,7 +74,8 @@ class EpisodeRecording:
                 self._end(previous, violation.since_at, UNKNOWN, now)
             episode = Episode(
                 id, about, violation.serial, f"rule {rule.name}: {violation.text}", rule.severity, violation.since_at,
-                violation.raised_at, topic=source.topic, by=rule.by, labels=labels, needs_ack=True, **measured,
+                violation.raised_at, topic=source.topic, by=rule.by, labels=labels, needs_ack=True,
+                basis=rule.basis(source.topic), **measured,
             )  # fmt: skip
             self.log.put(episode, now)
         elif stored.outcome in ("", UNKNOWN):

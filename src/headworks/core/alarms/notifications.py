@@ -80,14 +80,25 @@ def enqueue(
     """Queue a notice for each change of the open alerts, and return whether the outbox has changed.
 
     A destination hears nothing of a `withheld` alert, except for the recovery of one that it already knows.
+
+    An acknowledged alert that continues another one stays announced under the former ID, because a pager has an open
+    incident for that. It gets its own ID if it needs a message again.
     """
     before, notices = dict(outbox.announced), list[Notice]()
     queued = {notice.id for notice in outbox.queue}
+    successors = {item.formerly: item for item in alerts.values() if item.taken_by and item.formerly in before}
     for id, alert in before.items():
-        if id not in alerts and (reason := resolution(alert)):
-            del outbox.announced[id]
-            notices.append(Notice("AlertSolved", alert, resolved_text(alert, reason, now), now))
+        if id in successors:
+            outbox.announced[id] = successors[id]
+        elif id not in alerts:
+            current_id = alert.problem.about
+            if reason := f"replaced by {current_id}" if current_id in alerts else resolution(alert):
+                del outbox.announced[id]
+                known_as = replace(alert, problem=replace(alert.problem, about=id))
+                notices.append(Notice("AlertSolved", known_as, resolved_text(alert, reason, now), now))
     for id, alert in alerts.items():
+        if id in successors or (alert.taken_by and alert.formerly in successors):
+            continue
         known = before.get(id)
         if id in withheld:
             if known is not None:

@@ -77,6 +77,7 @@ class Alert(msgspec.Struct, frozen=True):
     is_untold: bool = False  # a new violation awaits its message
     is_recurrence: bool = False  # the message at `told_at` reports a new violation
     summary_since_at: float = 0.0  # the start of its summary, which an earlier member may have begun
+    formerly: str = ""  # the ID of the acknowledged alert that it continues, by which destinations know it
 
     @property
     def observed_at(self) -> float:

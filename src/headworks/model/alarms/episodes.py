@@ -73,6 +73,7 @@ class Episode(Struct, frozen=True, omit_defaults=True, gc=False):
     notes: Annotated[tuple[EpisodeNote, ...], Meta(max_length=2 * NOTES_MAX)] = ()
     notified: Annotated[tuple[Notified, ...], Meta(max_length=NOTIFIED_MAX)] = ()
     revision: int = 0  # of its last change in this node's log
+    basis: str = ""  # of a violation: see `RuleSpec.basis`
 
     @property
     def rule(self) -> str:

@@ -22,6 +22,7 @@ class KnownRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
     value: bytes
     time_ms: int
     is_ordered: bool = False
+    is_retained: bool = False
 
 
 class KnownDevice(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -37,7 +38,8 @@ class RuleStart(msgspec.Struct, frozen=True):
 
     `records` are those of the rule's own topic, oldest first, and `devices` include those of the topics that it is
     derived from. `retired_at` has the Unix time up to which the records of a key do not count. `inherited` are the
-    open alarms of the rule under its former name.
+    open alarms of the rule under its former name, and `reported_until` has the Unix time at which the last of its
+    violations under such a name ended, by key. `unconfirmed` are the devices that are stale or disconnected.
     """
 
     origin: Origin = "recent"
@@ -46,3 +48,5 @@ class RuleStart(msgspec.Struct, frozen=True):
     retired_at: dict[str, float] = {}
     inherited: frozenset[str] = frozenset()
     is_settled: bool = True  # False while a source has yet to restore the records that a crash has cost
+    reported_until: dict[str, float] = {}
+    unconfirmed: frozenset[str] = frozenset()

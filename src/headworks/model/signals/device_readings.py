@@ -129,9 +129,11 @@ class LatestRecords:
         return self._records.get((key, shape))
 
     def update(self, records: list[LatestRecord]) -> int:
-        """Add records, and return how many were evicted."""
+        """Add records, and return how many were evicted. A retained message counts as older than any live one."""
         for record in records:
             identity = record.key, record.shape
+            if record.is_retained and not self._records.get(identity, record).is_retained:
+                continue
             if (old := self._records.pop(identity, None)) is None:
                 shapes = self.by_key.setdefault(record.key, {})
                 self.size_bytes += len(record.key) + len(record.value)
@@ -141,6 +143,8 @@ class LatestRecords:
                 if len(shapes) > 1:
                     del shapes[record.shape]
             self._records[identity] = shapes[record.shape] = record
+            if record.is_retained:
+                self.by_key[record.key] = dict(sorted(shapes.items(), key=lambda item: not item[1].is_retained))
         count = len(self._records)
         while len(self._records) > RECORDS_MAX or self.size_bytes > BYTES_MAX:
             for record in list(islice(self, count // 100 + 1)):

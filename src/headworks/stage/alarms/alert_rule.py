@@ -9,6 +9,8 @@ Each firing begins a violation (`violations.py`), and so does a key in alarm tha
 A rule that is new or has changed also judges the current values (`current_values.py`), because a device that reports
 only changes may never send again. An invalid reading ends no alarm (`invalid_readings.py`).
 
+A retained message has an unknown age, so it counts only for a key without a live reading, and ends no alarm.
+
 A late record is skipped, unless `late_runs.py` finds that the clock of its key was set back.
 
 Read next: `rule_delivery.py`, which drives the timers; `system/alarms/rule_conditions.py`, which raises the conditions.
@@ -40,6 +42,7 @@ from headworks.model.alarms.rules import (
     Violation,
 )
 from headworks.model.scheduling.predicate import parse
+from headworks.model.signals.current_values import RuleStart
 from headworks.model.signals.device_readings import RECORDS_MAX
 from headworks.model.stage.record_counts import Outcome, RecordCounts
 from headworks.records.event_order import RETAINED, is_imported, is_late, order_ms, queued_ms
@@ -94,6 +97,7 @@ BATCH_RECORDS_MIN = 4  # fewer are faster one by one
 TIMES_SAVE_S_MIN, TIMES_SAVED_PER_S = 10.0, 20  # the more keys, the less often their timestamps are stored
 SAMPLE_BYTES_MAX = 200
 UNKNOWN_DURATION = " (duration unknown, because the messages were queued during an outage)"
+UNCONFIRMED = " (unconfirmed value, which may be outdated)"
 _TOPIC, _KEY = b"topic", SUBJECT_PREFIX  # the entry of the whole topic, and the prefix of the subjects
 _TIMES = b"times"
 _UNTIMED = -1  # instead of the timestamp of a clock that has been set back since; only the timer measures `for`
@@ -137,7 +141,8 @@ class AlertRule:
     @property
     def warning(self) -> str:
         unmatched = self._labelled.warning if self._labelled else ""
-        texts = self._sql.warning, self._key_warning, self._message_warning, self._notices, self._clocks_set_back
+        of_query = self._sql.warning_except_fields if self.timers.complete == self._definition else self._sql.warning
+        texts = of_query, self._key_warning, self._message_warning, self._notices, self._clocks_set_back
         of_latest = self.latest.warning if self.latest else ""
         return "; ".join(filter(None, map(str, (self._undecided.warning, of_latest, unmatched, *texts))))
 
@@ -215,6 +220,19 @@ class AlertRule:
         self.is_current = False  # whether records are applied as they arrive, and not from a backlog
         self._key_matches.clear()
         self.unreported = UnreportedViolations(self.store)
+        self._held_retained = dict[bytes, tuple[Record, Verdict]]()  # until the live values are known
+        self.begin_backlog(RuleStart())
+
+    def begin_backlog(self, start: RuleStart) -> None:
+        """Note what is already known about the records that are in the topic now."""
+        self._reported_until = start.reported_until
+        self._unconfirmed = start.unconfirmed
+        self._backlog_until = time.time()
+
+    def end_backlog(self) -> None:
+        """The rule has caught up. Otherwise, the records of a slow clock would still count as a part of the backlog."""
+        self._reported_until = {}
+        self._unconfirmed = frozenset()
 
     @property
     def is_starting(self) -> bool:
@@ -238,7 +256,8 @@ class AlertRule:
         for number, key, verdict in self._sql.evaluate_selected(batch, selected):
             if verdict != (None, None) or not self._spec.when or key not in decided:
                 decided[key] = values[number]._replace(record=batch[number]), verdict
-        self._judged_at = time.time()
+        self._judged_at = self._backlog_until = time.time()
+        self._unconfirmed = current.unconfirmed
         if self._spec.when:
             for key, (value, verdict) in decided.items():
                 transitions += self._judge_value(key, value, verdict)
@@ -254,12 +273,19 @@ class AlertRule:
             self._notices.add("unread", f"the end of {self._topic} has no value of {names}, so none was judged")
         self._judged_at, self._restored_ms = None, {}
         self.timers.judged = self._definition
+        self.end_backlog()
+        held, self._held_retained = self._held_retained, {}
+        for key, (record, verdict) in held.items():
+            if key not in decided:
+                transitions += self._apply_retained(key, record, verdict)
         self._save_timers(is_urgent=True)
         return transitions
 
     def _judge_value(self, key: bytes, value: CurrentValue, verdict: Verdict) -> list[Record]:
         record, newest_ms = value.record, self._newest_ms.get(shortened(key), 0)
         if value.device.is_overdue or newest_ms != self._restored_ms.get(shortened(key), 0):
+            return []
+        if RETAINED in record.headers and newest_ms:
             return []
         if is_late(order_ms(record), newest_ms):
             if not value.is_ordered:
@@ -273,7 +299,8 @@ class AlertRule:
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else KeySubject(self.timers.now)
         has_newer_record = self._newest_ms.get(shortened(key), 0) > order_ms(record)
         verdict, _ = self._decide(KeySubject(is_firing=True), record, verdict)
-        if subject.is_firing or (subject.since_at is None and (has_newer_record or verdict.recovers == 1)):
+        has_recovered = verdict.recovers == 1 and RETAINED not in record.headers
+        if subject.is_firing or (subject.since_at is None and (has_newer_record or has_recovered)):
             return []
         if subject.since_at is None:
             subject.sample, subject.pending = self._onset(key, record)
@@ -300,7 +327,7 @@ class AlertRule:
             batch = records if isinstance(records, DecodedBatch) else DecodedBatch(records)
             if not batch.has_markers:
                 verdicts = self._sql.evaluate_batch(batch, _cleared(self._select(batch), excluded))
-                numbers = self._notable_records(verdicts, batch.times_ms)
+                numbers = self._notable_records(verdicts, batch)
                 self._advance_healthy(verdicts, batch.times_ms, numbers)
                 if ignored := verdicts.indexes(IGNORED):
                     outcomes["filtered"] = ignored
@@ -344,7 +371,7 @@ class AlertRule:
         if not (batch := patterns.narrowed(whole, self._spec.key) if self._spec.key else whole):
             return RecordCounts(received=len(whole), filtered=len(whole))
         verdicts = self._sql.evaluate_batch(batch, self._select(batch))
-        if self._notable_records(verdicts, batch.times_ms):
+        if self._notable_records(verdicts, batch):
             return None
         self._advance_healthy(verdicts, batch.times_ms, ())
         self._limit_times()
@@ -393,14 +420,16 @@ class AlertRule:
             self._matches_key(batch[0])
         return bytes(mask)
 
-    def _notable_records(self, verdicts: BatchVerdicts, times_ms: Sequence[int]) -> list[int]:
+    def _notable_records(self, verdicts: BatchVerdicts, batch: DecodedBatch) -> list[int]:
         """The indexes of the selected records, except those of keys that are and stay healthy."""
         if not self._spec.when or (self._spec.by and UNEVALUATED in verdicts.codes):
             return verdicts.indexes(UNEVALUATED, *VERDICTS)
         keys, short_keys, disordered = verdicts.subjects
         notable = {keys[number] for number in verdicts.indexes(UNEVALUATED, *VIOLATING)} | disordered
         notable.update(self.store.entries, [_KEY + key for key in chain(self._late_keys, self._clocks_set_back)])
+        notable.update(keys[number] for number in batch.retained)
         notable -= {_TOPIC, _TIMES}
+        times_ms = batch.times_ms
         if 1 in (is_timed := verdicts.mask(*DECISIVE)):
             newest_ms = map(self._newest_ms.get, compress(short_keys, is_timed), repeat(0))
             notable.update(compress(compress(keys, is_timed), map(gt, newest_ms, compress(times_ms, is_timed))))
@@ -459,6 +488,10 @@ class AlertRule:
             self._arrived_at[key] = time.time() if self.is_current else min(time.time(), order_ms(record) / 1000)
         if not self._spec.when:
             return self._record_arrival(key, subject, record)
+        if RETAINED in record.headers:
+            return self._apply_retained(key, record, verdict)
+        if verdict.violates and self._reported_until and self._was_reported(key, record):
+            return []
         causes: Sequence[str] = ()
         if subject is not None and (subject.is_firing or subject.since_at is not None or subject.late):
             verdict, causes = self._decide(subject, record, verdict)
@@ -480,6 +513,34 @@ class AlertRule:
         if has_verdict or not is_late(order_ms(record), self._newest_ms.get(shortened(key), 0)):
             subject.causes = tuple(causes)
         return self._apply_current(key, subject, record, verdict)
+
+    def _was_reported(self, key: bytes, record: Record) -> bool:
+        """Whether a violating record belongs to a violation that has ended under a former name of the rule."""
+        return not self._judged_at and event_time(record) < self._reported_until.get(key_text(key[1:]), 0.0)
+
+    def _apply_retained(self, key: bytes, record: Record, verdict: Verdict) -> list[Record]:
+        """Its timestamp is not noted, so `_newest_ms` has only the keys with live readings."""
+        subject = _decode(stored) if (stored := self.store.entries.get(key)) else KeySubject(self.timers.now)
+        if not verdict.violates or subject.is_firing or subject.since_at is not None:
+            return []
+        if self.is_starting and not self._judged_at:
+            if len(self._held_retained) < RECORDS_MAX:
+                self._held_retained[key] = record, verdict
+            return []
+        if shortened(key) in self._newest_ms:
+            text = f"a retained message of {key_text(key[1:]) or self._topic} violates the rule"
+            self._notices.add("retained", f"{text}, but its last live reading does not; check the device")
+            return []
+        subject.causes = tuple(self._measurements.decide(record, verdict, ())[1])
+        if len(self._latest) < 2 * DETAILED_MAX:
+            self._latest[key] = record
+        return self._apply_current(key, subject, record, verdict)
+
+    def _is_unconfirmed(self, record: Record) -> bool:
+        if RETAINED in record.headers:
+            return True
+        is_doubted = bool(self._unconfirmed) and (record.key or b"").decode(errors="replace") in self._unconfirmed
+        return is_doubted and (bool(self._judged_at) or event_time(record) <= self._backlog_until)
 
     def _decide(self, subject: KeySubject, record: Record, verdict: Verdict) -> tuple[Verdict, Sequence[str]]:
         """An invalid reading ends no alarm, not even the one that it raises by ending the wait for `for`."""
@@ -597,6 +658,9 @@ class AlertRule:
             subject.violation = with_peak(subject.violation, record, self._measurements)
         elif verdict.violates and subject.pending:
             subject.pending = with_peak(subject.pending, record, self._measurements)
+            if subject.sample.endswith(UNCONFIRMED) and not self._is_unconfirmed(record):
+                subject.sample = subject.sample.removesuffix(UNCONFIRMED)
+                subject.pending = replace(subject.pending, headline=subject.pending.headline.removesuffix(UNCONFIRMED))
         held_ms = 0 if subject.since_ms == _UNTIMED else time_ms - subject.since_ms
         if not held_ms and subject.since_at is not None and subject.since_arrival_ms:  # the clock may be frozen
             held_ms = (arrival_ms_of(record) or 0) - subject.since_arrival_ms
@@ -632,10 +696,11 @@ class AlertRule:
         spec = self._spec
         exceeded = self._measurements.exceeded(record, spec.message)
         violation = begun_by(record, exceeded, self._judged_at)
+        mark = UNCONFIRMED if self._is_unconfirmed(record) else ""
         if not spec.message:
             summary = summary_of(violation, spec.when, record)
-            violation = replace(violation, headline=f"{key_text(key[1:]) or self._topic}: {summary}")
-        return self._sample(key, record), violation
+            violation = replace(violation, headline=f"{key_text(key[1:]) or self._topic}: {summary}{mark}")
+        return self._sample(key, record) + mark, violation
 
     def _sample(self, key: bytes, record: Record) -> str:
         if self._spec.message:
@@ -696,6 +761,8 @@ class AlertRule:
                     del self._listed_at[key]
                 self._put(key, subject)
         self._undecided.update_warning(timers.now)
+        if self._sql.has_seen_all_fields:
+            timers.complete = self._definition
         self._save_times()
         self._save_timers()
         self._detailed = heapq.nsmallest(DETAILED_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))

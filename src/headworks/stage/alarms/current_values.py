@@ -19,6 +19,7 @@ import msgspec
 
 from headworks.errors import NotFound
 from headworks.model.signals.current_values import PATH, KnownDevice, RuleStart
+from headworks.records.event_order import RETAINED
 from headworks.records.truncation import marker_indexes
 from headworks.stage.signals.device_time import arrival_ms_of
 from headworks.stage.signals.topic_tail import NewestRecords, batches_between, edge_offsets
@@ -28,7 +29,7 @@ from headworks.unit.calls import Endpoint, call_once
 
 HISTORY_S = 300.0  # the age of the oldest record that counts as recent
 RECENT_OFFSETS_MAX, OFFSETS_MAX = 20_000, 2_000_000  # that are read, over all partitions
-TIMEOUT_S = 20.0
+TIMEOUT_S, BRIEF_TIMEOUT_S = 20.0, 2.0
 
 
 class CurrentValue(NamedTuple):
@@ -45,6 +46,7 @@ class CurrentValues(NamedTuple):
     values: list[CurrentValue]
     inherited: frozenset[str] = frozenset()
     unread: tuple[str, ...] = ()
+    unconfirmed: frozenset[str] = frozenset()
 
 
 class TopicTail:
@@ -85,13 +87,14 @@ def tail_of(identity: Hashable) -> TopicTail:
         return _tails.setdefault(identity, TopicTail())
 
 
-def fetch_rule_start() -> RuleStart:
+def fetch_rule_start(*, with_devices: bool = True) -> RuleStart:
     """Ask the system process. Raises Error or OSError if it is unavailable."""
     endpoint = Endpoint()
     if not endpoint.path:
         return RuleStart()
+    path, timeout_s = (PATH, TIMEOUT_S) if with_devices else (f"{PATH}?devices=0", BRIEF_TIMEOUT_S)
     try:
-        return msgspec.msgpack.decode(call_once(endpoint, "GET", PATH, b"", TIMEOUT_S), type=RuleStart)
+        return msgspec.msgpack.decode(call_once(endpoint, "GET", path, b"", timeout_s), type=RuleStart)
     except NotFound:  # an older version
         return RuleStart()
 
@@ -100,8 +103,11 @@ def current_values(start: RuleStart, tail: TopicTail, client: KafkaClient, topic
     """Combine the device table with the end of the topic."""
     known = {(item.key.encode(), item.shape): item for item in start.records}
     newest = tail.read(client, topic, is_recent=start.origin != "topic")
+    for identity, item in known.items():
+        if not item.is_retained and identity in newest and RETAINED in newest[identity].headers:
+            del newest[identity]
     older = [
-        Record(key or None, item.value, (), item.time_ms)
+        Record(key or None, item.value, (RETAINED,) if item.is_retained else (), item.time_ms)
         for (key, shape), item in known.items()
         if (key, shape) not in newest
     ]
@@ -119,5 +125,7 @@ def current_values(start: RuleStart, tail: TopicTail, client: KafkaClient, topic
             device = KnownDevice(now - arrived_at, now - arrived_at)
         if number > deleted.get(record.key, -1):
             values.append(CurrentValue(record, device, record.key in ordered))
+    values.sort(key=lambda value: RETAINED not in value.record.headers)
     is_partial = start.origin == "topic" and tail.is_truncated
-    return CurrentValues(values, start.inherited, tuple(sorted(start.devices.keys() - keys)) if is_partial else ())
+    unread = tuple(sorted(start.devices.keys() - keys)) if is_partial else ()
+    return CurrentValues(values, start.inherited, unread, start.unconfirmed)

@@ -9,7 +9,7 @@ from hashlib import blake2b
 from typing import NamedTuple, TypeVar, cast
 
 from headworks.errors import Refused
-from headworks.records.event_order import order_ms
+from headworks.records.event_order import RETAINED, order_ms
 from headworks.records.record_groups import grouped
 from headworks.records.truncation import marker_indexes
 from headworks.stage.alarms.plain_limits import GroupExtents
@@ -67,6 +67,11 @@ class DecodedBatch(list[Record]):
     def has_markers(self) -> bool:
         """Whether a record withdraws all earlier ones."""
         return self.once("markers", lambda: bool(marker_indexes(self)))
+
+    @property
+    def retained(self) -> list[int]:
+        """The indexes of the messages that a broker has retained."""
+        return self.once("retained", lambda: [number for number, item in enumerate(self) if RETAINED in item.headers])
 
     @property
     def has_redriven(self) -> bool:

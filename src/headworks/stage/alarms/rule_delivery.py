@@ -120,6 +120,8 @@ class RuleDelivery(StatefulDelivery):
     def _resume(self, known: Mapping[int, Position]) -> None:
         super()._resume(known or self._skip_history())
         self._rule.restore()
+        with suppress(Error, OSError):  # a rule must work without the system process
+            self._rule.begin_backlog(fetch_rule_start(with_devices=self._rule.is_starting))
         self._ticked_at, self._awaited = time.monotonic(), None
         self._current, self._settled_by = None, self._ticked_at + UNSETTLED_S_MAX
 
@@ -275,6 +277,7 @@ class RuleDelivery(StatefulDelivery):
             self._write_output(transitions, self._positions)
         if has_caught_up:  # until then, older records may bring a retired key back
             self._has_read_backlog = True
+            self._rule.end_backlog()
             self._reports.confirm_retired()
         self._publish_alarms()
 

@@ -55,3 +55,4 @@ class Timers(msgspec.Struct, array_like=True):
     keyed_topic: str = ""  # the topic, if the subjects are its keys and the rule has a threshold
     serial: int = 0  # of the newest violation
     judged: str = ""  # the digest of the settings with which the rule has judged the current values
+    complete: str = ""  # that of the settings whose fields have all occurred in records

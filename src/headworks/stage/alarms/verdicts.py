@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from headworks.errors import Refused
 from headworks.model.alarms.rules import RuleSpec
 from headworks.records.record_groups import RecordGroup
+from headworks.records.sql.coverage import missing_field_warnings
 from headworks.records.sql.expressions import usage_of
 from headworks.records.sql.rows import Batch
 from headworks.records.sql.statements import columns_of
@@ -78,6 +79,18 @@ class Evaluator(Sql):
         self.takes_batches = not (reads_table or is_volatile or spec.where)
         self.plain_limits = None if spec.by else PlainLimits.of(spec)
         self._known_digits = dict[Hashable, str]()  # by the kind of a group
+        self._has_run = False
+
+    @property
+    def has_seen_all_fields(self) -> bool:
+        """Whether each field of the query has occurred in a record of this run."""
+        return self._has_run and not (self._query.unknown or self._coverage.unknown)
+
+    @property
+    def warning_except_fields(self) -> str:
+        """`warning`, for a rule that has seen its fields in an earlier run."""
+        missing = missing_field_warnings(self._query.unknown | self._coverage.unknown)
+        return "; ".join(part for part in self.warning.split("; ") if part not in missing)
 
     def evaluate(self, record: Record) -> tuple[bytes, Verdict]:
         """The subject and the verdict of a record. Raises Refused if the query fails."""
@@ -86,6 +99,7 @@ class Evaluator(Sql):
         result = self.apply("", 0, [record])
         if result.failed:
             raise Refused(result.failed[0])
+        self._has_run = True
         fields = decode_fields(result.records[0].value) or {}
         verdict = Verdict(fields["violates"], fields["recovers"])
         if not self._spec.by:
@@ -126,6 +140,7 @@ class Evaluator(Sql):
                 digits = self._digits(group, extents)
         except Refused:
             return False
+        self._has_run = True
         _assign(codes, group.indexes, digits.encode())
         return True
 

@@ -83,7 +83,7 @@ class DeviceFeed:
         """Note records that the topic has stored."""
         shape_in = self._fixed_shape if self.has_fixed_fields else shape_of
         newest = {
-            (key or b"", shape_in(key, value)): (number, value, time_ms, headers)
+            (key or b"", shape_in(key, value), RETAINED in headers): (number, value, time_ms, headers)
             for number, (key, value, headers, time_ms, _) in enumerate(records, self._number + 1)
             if value and len(value) <= RECORD_BYTES_MAX and len(key or b"") <= KEY_BYTES_MAX
         }
@@ -91,9 +91,8 @@ class DeviceFeed:
         self._active_at = now_s = self._clock()
         needs_cadence = not (self.has_fixed_fields and self._status.is_subscription)
         latest = []
-        for (encoded_key, shape), (number, value, time_ms, headers) in newest.items():
+        for (encoded_key, shape, is_retained), (number, value, time_ms, headers) in newest.items():
             key = encoded_key.decode("utf-8", "replace")
-            is_retained = needs_cadence and RETAINED in headers
             if needs_cadence and (previous := self._latest.get(key, shape)):
                 gap_s = message_gap_s(now_s - previous.stored_s, (time_ms - previous.time_ms) / 1000)
                 cadence = after_gap(previous.cadence, gap_s, is_repetition=value == previous.value)

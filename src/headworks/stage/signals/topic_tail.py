@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 import msgspec
 
 from headworks.model.signals.device_readings import RECORDS_MAX, TopicMark
+from headworks.records.event_order import RETAINED
 from headworks.streams.client.group_offsets import offsets_at
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch
 from headworks.streams.log.record_batch import Record
@@ -36,10 +37,12 @@ class NewestRecords:
         self.records = dict[tuple[bytes, int], Record]()
 
     def add(self, records: list[Record]) -> None:
-        """A tombstone has the shape -1."""
+        """A tombstone has the shape -1. A retained message does not replace a live one."""
         newest, shape = self.records, self._shape
         for record in records:
             identity = record.key or b"", -1 if record.value is None else shape(record.key, record.value)
+            if RETAINED in record.headers and RETAINED not in newest.get(identity, record).headers:
+                continue
             newest.pop(identity, None)
             newest[identity] = record
         if len(newest) > 2 * RECORDS_MAX:

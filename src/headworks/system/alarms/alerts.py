@@ -31,6 +31,7 @@ from headworks.model.health.conditions import Condition
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY
 from headworks.model.state import State
 from headworks.names import split_node
+from headworks.signals.conditions import silence_predecessors, with_only_device
 from headworks.system.alarms.episode_replication import EpisodeReplication
 from headworks.system.alarms.episodes import Episodes
 from headworks.system.alarms.floods import AlarmDetails, with_members
@@ -184,7 +185,8 @@ class AlertWatch:
             silences_in("active", controls, now.wall, node),
             silences_in("expired", controls, now.wall, node),
         )
-        findings = Findings(problems.values(), resolved, active, expired, predecessors(state))
+        replaced = predecessors(state) | silence_predecessors(self._unit_data.devices, alerts)
+        findings = Findings(problems.values(), resolved, active, expired, replaced)
         if (seen := judge(alerts, findings, self._memory, settings, now)) is not None:
             self._report(replace(seen, at=now.wall), alerts)
         alerts = self._observed_alerts()
@@ -208,6 +210,7 @@ class AlertWatch:
         secondary = consequences(state, conditions.values())
         problems = {id: _problem(item) for id, item in conditions.items() if not item.pending and id not in secondary}
         problems |= {item.id: _problem(item) for item in self._controller.conditions.grouped()}
+        problems = with_only_device(self._unit_data.devices, problems)
         labels_of = self._unit_data.devices.labels_of
         return with_rule_relations(
             with_members(problems, state, self.details, self.replication.floods, labels_of), state

@@ -5,11 +5,12 @@ Read next: `core/alarms/alerts.py` for the first, and `core/alarms/notification_
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
 from headworks.model.alarms.alerts import Alert, Problem
+from headworks.model.alarms.episodes import Episode
 from headworks.model.alarms.rules import RULE, RuleSpec, rule_unit, split_alarm_id
 from headworks.model.signals.devices import GATEWAY, split_device_id
 from headworks.model.specs import PlatformSpec
@@ -74,6 +75,16 @@ def former_alerts(state: State, basis: str = "") -> dict[str, Alert]:
         if alert.problem.basis and basis in ("", alert.problem.basis)
         if state.unit(rule_unit(split_alarm_id(id)[0])) is None
     }
+
+
+def former_recoveries(state: State, episodes: Iterable[Episode], basis: str) -> dict[str, float]:
+    """By key, the last end of a violation of a rule with this basis that is no longer in the configuration."""
+    ends = dict[str, float]()
+    for episode in episodes:
+        is_recovery = episode.basis == basis and episode.outcome == "recovered" and not episode.node
+        if is_recovery and state.unit(rule_unit(episode.rule)) is None:
+            ends[episode.key] = max(ends.get(episode.key, 0.0), episode.resolved_at or 0.0)
+    return ends
 
 
 def successor_id(state: State, id: str) -> str:

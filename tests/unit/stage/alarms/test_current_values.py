@@ -168,3 +168,69 @@ def test_the_topic_overrides_the_table_and_deleted_keys_stay_deleted(monkeypatch
 )
 def test_an_invalid_reading_ends_the_value_of_latest(fields: Any, headers: Any, expected: Any) -> None:
     assert readings_in(record("a", fields, headers=headers), ["flow"]) == expected
+
+
+@pytest.mark.parametrize("copies", [1, 5], ids=["single", "batch"])
+def test_a_retained_message_never_supersedes_a_live_reading(copies: int) -> None:
+    def retained(key: str, level: int) -> list[str]:
+        return send(rule, *[record(key, {"level": level}, 9, (RETAINED,))] * copies)
+
+    rule = rule_of(when="level > 3")
+    judge(rule)
+    assert send(rule, record("a", {"level": 4}), record("b", {"level": 1})) == ["a firing"]
+    assert retained("a", 1) == retained("c", 1) == [] and not rule.warning
+    assert retained("b", 7) == [] and "a retained message of b violates the rule" in rule.warning
+    assert retained("c", 7) == ["c firing"]
+    assert send(rule, record("c", {"level": 1}, 10)) == ["c resolved"]
+
+
+def test_a_new_rule_prefers_a_live_value_to_a_later_retained_message() -> None:
+    topic: Any = Topic()
+    written = [record("b", {"level": 1}), record("a", {"level": 1}, 9, (RETAINED,))]
+    written += [record(key, {"level": 7}, 9, (RETAINED,)) for key in "bc"]
+    topic.records = [item._replace(offset=offset) for offset, item in enumerate(written)]
+    start = RuleStart("topic", [KnownRecord("a", shape_of(None, b'{"level": 4}'), b'{"level": 4}', START_MS)])
+    rule = rule_of(when="level > 3")
+    assert send(rule, *written[1:], record("d", {"level": 7}, 9, (RETAINED,))) == []
+    transitions = rule.judge_current(current_values(start, TopicTail(), topic, TOPIC))
+    assert sorted(states(transitions)) == ["a firing", "c firing", "d firing"]
+
+
+@pytest.mark.parametrize("settings", [{}, {"message": "{key} is high"}])
+def test_an_alarm_from_an_unconfirmed_value_is_marked(settings: Any) -> None:
+    rule, high = AlertRule(RuleSpec("rule", when="level > 3", **settings), TOPIC, edition=2), {"level": 4}
+    rule.begin_backlog(RuleStart(unconfirmed=frozenset("ab")))
+    transitions = rule.apply(TOPIC, 0, [record("a", high), record("live", high)]).records
+    records = [record("b", high), record("c", high, headers=(RETAINED,)), record("good", high)]
+    values = [CurrentValue(item, KnownDevice(0, 0)) for item in records]
+    transitions += rule.judge_current(CurrentValues(values, unconfirmed=frozenset("ab")))
+    marked = {item.key: b"unconfirmed value" in item.value for item in transitions}
+    assert marked == {b"a": True, b"b": True, b"c": True, b"live": False, b"good": False}
+
+
+def test_a_renamed_rule_does_not_repeat_violations_that_have_ended() -> None:
+    rule = rule_of(when="level > 3")
+    rule.begin_backlog(RuleStart(reported_until=dict.fromkeys("ab", START_MS / 1000 + 1)))
+    ended = [record(key, {"level": level}, at_s) for at_s, level in enumerate((4, 1)) for key in "abc"]
+    assert send(rule, *ended, record("b", {"level": 4}, 2)) == ["c firing", "c resolved", "b firing"]
+
+
+@pytest.mark.parametrize(("when", "warns"), [("level > 3", False), ("levle > 3", True)])
+def test_a_field_from_an_earlier_run_is_not_reported_as_missing(when: str, warns: bool) -> None:
+    first, restarted = rule_of(when="level > 3"), rule_of(when=when)
+    send(first, record("a", {"level": 4}))
+    first.check_timers(0, 0)
+    restarted.store = first.store
+    restarted.restore()
+    restarted.check_timers(0, 0)
+    send(restarted, record("b", {"rssi": -60}))
+    assert ("no record so far has the field" in restarted.warning) == warns
+
+
+def test_the_documented_rule_alarms_only_on_valid_readings() -> None:
+    when = "level > 3 and coalesce(quality, 'good') != 'bad' and typeof(level) != 'text'"
+    rule = rule_of(when=when, until="level <= 3 and coalesce(quality, 'good') = 'good'")
+    invalid = [{"level": 999, "quality": "BadSensor"}, {"level": "OVER"}, {"level": 0, "quality": "bad"}]
+    messages = [*invalid, {"level": 4}, *invalid, {"level": 1}]
+    seen = [send(rule, record("a", fields, at_s)) for at_s, fields in enumerate(messages)]
+    assert seen == [[], [], [], ["a firing"], [], [], [], ["a resolved"]]

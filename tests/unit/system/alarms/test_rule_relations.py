@@ -6,11 +6,16 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from headworks.core.alarms.consequences import consequences
 from headworks.core.alarms.notification_routes import withheld
+from headworks.core.alarms.notifications import enqueue
 from headworks.home import Layout
 from headworks.model.alarms.alerts import Alert, Problem
+from headworks.model.alarms.notifications import Outbox
 from headworks.model.alarms.rules import Alarms, RuleSpec
+from headworks.model.health.conditions import Condition
 from headworks.model.signals.devices import DeviceGroup
 from headworks.model.stage.specs import TargetState
 from headworks.model.state import State
@@ -81,3 +86,27 @@ def test_a_changed_label_is_reported_until_the_rule_restarts(state: State, tmp_p
         "rule high still uses the labels that this node had when it started: hw restart alert-high"
     ]
     assert "cannot start again" in texts()[0]
+
+
+def test_an_acknowledged_alarm_keeps_its_former_id_until_it_needs_a_message() -> None:
+    def sent(*alerts: Alert) -> list[str]:
+        outbox.queue.clear()
+        enqueue(outbox, {alert.problem.about: alert for alert in alerts}, lambda _: "resolved", 9)
+        return [f"{notice.kind} {notice.id}" for notice in outbox.queue]
+
+    outbox = Outbox()
+    old = Alert(Problem("rule:high:a", "text"), 0, 0, 0, taken_by="ada")
+    new = Alert(Problem("rule:tall:a", "text"), 5, 5, 5, taken_by="ada", formerly="rule:high:a")
+    assert sent(old) == ["AlertRaised rule:high:a"]
+    assert sent(old, new) == sent(new) == []
+    assert sent() == ["AlertSolved rule:high:a"]
+    assert sent(old) and not sent(new)
+    assert sent(replace(new, taken_by="")) == ["AlertSolved rule:high:a", "AlertRaised rule:tall:a"]
+    assert sent(new) == []
+    assert sent() == ["AlertSolved rule:tall:a"]
+
+
+def test_a_hung_broker_raises_one_alert(state: State) -> None:
+    stalled = [Condition(id, "text") for id in ("stage-warning:main/in", "stage-delay:main/clean")]
+    assert consequences(state, stalled) == set()
+    assert consequences(state, [Condition("hung:broker", "text"), *stalled]) == {item.id for item in stalled}

@@ -127,7 +127,8 @@ class MqttConnection:
         self._uncompleted: list[int] = []  # of QoS 2
         self._fingerprints: list[tuple[int, bool]] = []
         self._size_bytes = self._batch_records = self._batch_bytes = 0
-        self.has_received_qos_0 = False  # brokers do not queue such messages
+        self.qos_0_topic = b""  # of the first message with QoS 0, which brokers do not queue
+        self.has_received_qos_1 = False
         self.saturation = Saturation()
         self.gaps = PacketIdGaps()
         self.bursts = Bursts(int(address.options.get("broker_queue", BROKER_QUEUE)))
@@ -286,8 +287,10 @@ class MqttConnection:
             if packet_id:
                 packet_ids.append(packet_id)
                 self._fingerprints.append((hash((packet_id, key, payload)), flags >= DUP))
-        self.has_received_qos_0 |= len(packet_ids) < len(messages)
+        if len(packet_ids) < len(messages) and not self.qos_0_topic:
+            self.qos_0_topic = next(key for key, _, packet_id, _ in messages if not packet_id)
         if packet_ids:
+            self.has_received_qos_1 = True
             self.gaps.observe(packet_ids)
             self.bursts.received(len(packet_ids), self.saturation.batch_idle_s)
             self.window.received(time.monotonic(), len(packet_ids))

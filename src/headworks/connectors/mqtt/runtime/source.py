@@ -15,15 +15,19 @@ from contextlib import closing
 from math import inf
 from urllib.parse import parse_qsl, urlencode
 
+from paho.mqtt.client import topic_matches_sub
+
 from headworks.connector_api.claims import digest
 from headworks.connectors.mqtt.declaration import BROKER_QUEUE, filters_in, without_share
 from headworks.connectors.mqtt.runtime.connection import QOS_0_WARNING, MqttConnection, new_client_id
 from headworks.errors import Error
+from headworks.foundation.control_characters import escape_controls
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.signals.validity import Recovery
 from headworks.model.stage.home import StageHome
 from headworks.model.stage.positions import Position
 from headworks.native.machine import machine_id
+from headworks.records.event_order import RETAINED
 from headworks.stage import memory
 from headworks.stage.live_source import BATCH_RECORDS_MAX, Connection, LiveSource
 from headworks.stage.missed_input import Cause
@@ -37,6 +41,7 @@ BUSY_S = 0.25  # while the window fills faster than this, a long pause could ove
 BUSY_LINGER_S = 0.003
 SMALL_RECORDS, SMALL_BYTES = 10, 64 * 1024  # a larger read may have filled the broker's send window
 RECENT_MAX = 3 * BATCH_RECORDS_MAX  # messages whose redelivery is recognized
+TOPIC_BYTES_SHOWN = 100
 log = logging.getLogger("headworks")
 
 
@@ -55,6 +60,18 @@ class MqttSource(LiveSource):
         self._linger_until = self._busy_until = self._confirmed_at = 0.0
         self._recent = deque[int](maxlen=RECENT_MAX)
         self._has_subscribed = False
+        self._resumed_filters = list[str]()  # those of the session before this connection
+        self._qos_0_topic = ""  # among others with QoS 1, in this connection or in the previous one
+
+    @property
+    def advice(self) -> str:
+        """See `LiveSource`."""
+        if not self._qos_0_topic:
+            return ""
+        return (
+            f"{self._qos_0_topic} is published with QoS 0, so after an outage all values of this stage without an "
+            "interval are unconfirmed; publish it with QoS 1, or read it in a stage of its own"
+        )
 
     def status(self) -> SourceStatus:
         return SourceStatus(is_starting=not self._has_subscribed)
@@ -88,8 +105,12 @@ class MqttSource(LiveSource):
         except Error:
             self.close()
             raise
-        if self._connection.has_received_qos_0 and not self._session.get("unqueued"):
-            self._store(unqueued="1")
+        if self._connection.qos_0_topic:
+            self._note_qos_0(self._connection)
+        if self._resumed_filters and records:
+            records = [item for item in records if RETAINED not in item.headers or not self._was_subscribed(item)]
+            if not (records or self.is_holding):  # no commit will follow, and the broker's window may be full
+                self._connection.acknowledge()
         self._report_duplicates(self._connection)
         self.missed.add(Cause.DROPPED_BY_BROKER, self._connection.gaps.take_missing())
         if bursts := self._connection.bursts.take_count():
@@ -101,6 +122,18 @@ class MqttSource(LiveSource):
             now = time.monotonic()
             self._linger_until = now + (BUSY_LINGER_S if now < self._busy_until else LINGER_S)
         return records
+
+    def _note_qos_0(self, connection: MqttConnection) -> None:
+        if not self._session.get("unqueued"):
+            self._store(unqueued="1")
+        if connection.has_received_qos_1 and not self._session.get("mixed"):
+            self._qos_0_topic = escape_controls(connection.qos_0_topic[:TOPIC_BYTES_SHOWN].decode(errors="replace"))
+            self._store(mixed=self._qos_0_topic)
+
+    def _was_subscribed(self, record: Record) -> bool:
+        """A new filter repeats the retained messages that the session has received, possibly before newer ones."""
+        topic = (record.key or b"").decode(errors="replace")
+        return any(topic_matches_sub(topics, topic) for topics in self._resumed_filters)
 
     def _report_bursts(self, count: int) -> None:
         """Without a declared limit, a burst may be harmless, so it raises no condition."""
@@ -141,6 +174,9 @@ class MqttSource(LiveSource):
         if previous and not is_resumed and self._qos:
             self._report(f"the broker of {self._address.shown} has lost the session; messages may be missing")
         qos = self._qos
+        has_changed = previous != list(self._filters) or int(session.get("qos") or 1) != qos
+        self._resumed_filters = previous if is_resumed and has_changed else []
+        self._qos_0_topic = session.get("mixed", "")
         can_keep = is_resumed and not connection.is_v5 and int(session.get("qos") or 1) == qos
         for topics in self._filters:
             if not (can_keep and topics in previous):  # MQTT 3.1.1 would resend retained messages
@@ -149,7 +185,9 @@ class MqttSource(LiveSource):
             if topics not in self._filters:
                 connection.unsubscribe(topics)
         self.warning = QOS_0_WARNING.format(self._address.shown) if qos < self._qos else ""
-        self._store(filter=self._address.resource, also=self._extra_filters, qos="" if qos else "0", unqueued="")
+        self._store(
+            filter=self._address.resource, also=self._extra_filters, qos="" if qos else "0", unqueued="", mixed=""
+        )
         log.info("subscribed to %s as %s", self._address.shown, self._session["client"])
         if not (is_resumed and qos and was_queueing):
             return "none"

@@ -11,9 +11,9 @@ from headworks.model.alarms.controls import (
     AlertControlsChanged,
 )
 from headworks.model.alarms.rules import AlarmReport, KeysToRetire, split_alarm_id
-from headworks.model.signals.current_values import PATH
+from headworks.model.signals.current_values import PATH, RuleStart
 from headworks.signals.current_values import rule_start
-from headworks.system.alarms.rule_relations import former_alerts
+from headworks.system.alarms.rule_relations import former_alerts, former_recoveries
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, unit_of
@@ -37,18 +37,22 @@ async def report_alarms(context: ApiContext, http: Http) -> KeysToRetire:
     return KeysToRetire(keys, is_stored)
 
 
-@endpoint("GET", PATH)
+@endpoint("GET", PATH, query=("devices",))
 async def current_values(context: ApiContext, http: Http) -> Response:
-    """Get the current values from which the calling rule starts, in MessagePack."""
+    """Get the current values from which the calling rule starts, in MessagePack. `devices=0` omits them."""
+    episodes = (await context.alerts.current_episodes()).episodes
     state = context.controller.state
     unit = state.unit(unit_of(context, http).instance)
     if state.spec is None or unit is None or unit.stage is None or (rule := unit.stage.rule) is None:
         raise Refused("cannot return current values to a unit that is not an alert rule")
-    start = rule_start(context.unit_data.devices, state.spec, unit.stage.source, rule.key)
+    start, basis = RuleStart(), rule.basis(unit.stage.source)
+    if http.query_params.get("devices") != "0":
+        start = rule_start(context.unit_data.devices, state.spec, unit.stage.source, rule.key)
     retirements = sorted(state.alert_controls.retirements.values(), key=lambda item: item.at)
     start = msgspec.structs.replace(
         start,
         retired_at={item.key: item.at for item in retirements} | start.retired_at,
-        inherited=frozenset(split_alarm_id(id)[1] for id in former_alerts(state, rule.basis(unit.stage.source))),
+        inherited=frozenset(split_alarm_id(id)[1] for id in former_alerts(state, basis)),
+        reported_until=former_recoveries(state, episodes.values(), basis),
     )
     return Response(msgspec.msgpack.encode(start), media_type="application/octet-stream")
