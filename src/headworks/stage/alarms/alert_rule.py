@@ -23,7 +23,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import chain, compress, repeat
-from operator import gt, itemgetter
+from operator import gt
 
 import msgspec
 from msgspec.structs import replace
@@ -45,7 +45,7 @@ from headworks.model.scheduling.predicate import parse
 from headworks.model.signals.current_values import RuleStart
 from headworks.model.signals.device_readings import RECORDS_MAX
 from headworks.model.stage.record_counts import Outcome, RecordCounts
-from headworks.records.event_order import RETAINED, is_imported, is_late, order_ms, queued_ms
+from headworks.records.event_order import RETAINED, is_late, order_ms, queued_ms
 from headworks.records.record_fields import RecordFields
 from headworks.records.truncation import is_marker
 from headworks.signals.readings import quality_of
@@ -60,14 +60,16 @@ from headworks.stage.alarms.alarm_text import (
 )
 from headworks.stage.alarms.current_values import CurrentValue, CurrentValues
 from headworks.stage.alarms.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
-from headworks.stage.alarms.key_intervals import GAP_MS_MIN, KeyInterval
+from headworks.stage.alarms.key_filter import KeyFilter
 from headworks.stage.alarms.key_patterns import KeyPatterns
+from headworks.stage.alarms.key_times import ENTRY as _TIMES
+from headworks.stage.alarms.key_times import KeyTimes
 from headworks.stage.alarms.labelled_keys import LabelledKeys
-from headworks.stage.alarms.late_runs import GRACE_S, HeldVerdict, LateRun
+from headworks.stage.alarms.late_runs import GRACE_S, HeldVerdict, LateRun, is_resent
 from headworks.stage.alarms.measurements import Measurements
 from headworks.stage.alarms.other_keys import with_latest, without_latest
 from headworks.stage.alarms.silent_keys import silent_subjects
-from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, KeySubject, NewestTimes, Timers
+from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, KeySubject, Timers
 from headworks.stage.alarms.undecided_keys import UndecidedKeys
 from headworks.stage.alarms.verdicts import (
     DECISIVE,
@@ -81,25 +83,21 @@ from headworks.stage.alarms.verdicts import (
     Verdict,
 )
 from headworks.stage.alarms.violations import UNREPORTED_PREFIX, UnreportedViolations, begun_by, event_time, with_peak
-from headworks.stage.notices import LASTS_S, Notices
+from headworks.stage.notices import Notices
 from headworks.stage.signals.background_source import first_few
 from headworks.stage.signals.device_time import AHEAD_S_MAX, arrival_ms_of
 from headworks.stage.transforms.late_keys import ClocksSetBack, LateKeys
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.transform import Result
-from headworks.streams.client.dead_letters import has_redriven
 from headworks.streams.log.record_batch import Record
 
 LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
 PRECISION = 0.05  # times are stored after this fraction of the rule's duration, not with each record
-UNMATCHED_S = 60.0  # a `key` pattern is reported once other keys have been arriving for this long
 BATCH_RECORDS_MIN = 4  # fewer are faster one by one
-TIMES_SAVE_S_MIN, TIMES_SAVED_PER_S = 10.0, 20  # the more keys, the less often their timestamps are stored
 SAMPLE_BYTES_MAX = 200
 UNKNOWN_DURATION = " (duration unknown, because the messages were queued during an outage)"
 UNCONFIRMED = " (unconfirmed value, which may be outdated)"
 _TOPIC, _KEY = b"topic", SUBJECT_PREFIX  # the entry of the whole topic, and the prefix of the subjects
-_TIMES = b"times"
 _UNTIMED = -1  # instead of the timestamp of a clock that has been set back since; only the timer measures `for`
 
 
@@ -121,10 +119,8 @@ class AlertRule:
         self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
         self._listed_at, self._notices = dict[bytes, float](), Notices()
         self._late_keys, self._clocks_set_back = LateKeys(self._notices), ClocksSetBack()
-        self._ignored_at: float | None = None  # when the first record did not match `key`
-        self._key_warning = self._message_warning = ""
-        self._key_matches = dict[bytes, bool]()  # cached results of `_matches_key`, by shortened key
-        self._matched_at = 0.0
+        self._keys = KeyFilter(spec.key, self._notices)
+        self._message_warning = ""
         self.alarms: Alarms | None = None
         self._detailed = list[tuple[bytes, KeySubject]]()  # the oldest alarms, as of the last check
         self._latest = dict[bytes, Record]()  # of the keys in alarm
@@ -142,7 +138,7 @@ class AlertRule:
     def warning(self) -> str:
         unmatched = self._labelled.warning if self._labelled else ""
         of_query = self._sql.warning_except_fields if self.timers.complete == self._definition else self._sql.warning
-        texts = of_query, self._key_warning, self._message_warning, self._notices, self._clocks_set_back
+        texts = of_query, self._keys.warning, self._message_warning, self._notices, self._clocks_set_back
         of_latest = self.latest.warning if self.latest else ""
         return "; ".join(filter(None, map(str, (self._undecided.warning, of_latest, unmatched, *texts))))
 
@@ -179,7 +175,7 @@ class AlertRule:
     def _last_arrival(self, key: bytes) -> float:
         """After a restart, only timestamps are known, and a device's clock may be ahead."""
         since_ms = _decode(stored).since_ms if (stored := self.store.entries.get(key)) else 0
-        newest_ms = max(since_ms, self._newest_ms.get(shortened(key), 0))
+        newest_ms = max(since_ms, self._times.newest_ms(key))
         return self._arrived_at.get(key, min(newest_ms / 1000, self._started_at))
 
     def reset(self, *, is_rewound: bool) -> None:
@@ -211,14 +207,10 @@ class AlertRule:
         self.timers.keyed_topic = self._keyed_topic
         self._saved_at = self.timers.now
         self.timers.has_matched |= self.has_subjects()  # version 0.3.0 did not store it
-        stored = self.store.entries.get(_TIMES)
-        times = msgspec.msgpack.decode(stored, type=NewestTimes) if stored else NewestTimes()
-        self._newest_ms = times.by_key
-        self._intervals = {key: item for key, item in zip(times.by_key, times.intervals, strict=False) if item}
-        self._times_due_at = 0.0
-        self._restored_ms = dict(self._newest_ms) if self.is_starting else {}
+        self._times = KeyTimes(self.store)
+        self._restored_ms = dict(self._times.by_key) if self.is_starting else {}
         self.is_current = False  # whether records are applied as they arrive, and not from a backlog
-        self._key_matches.clear()
+        self._keys.clear()
         self.unreported = UnreportedViolations(self.store)
         self._held_retained = dict[bytes, tuple[Record, Verdict]]()  # until the live values are known
         self.begin_backlog(RuleStart())
@@ -252,7 +244,7 @@ class AlertRule:
         excluded.update(
             number for number in older if quality_of(batch[newest[batch[number].key]].value or b"") == "bad"
         )
-        selected = _cleared(self._select(batch), excluded) if batch else b""
+        selected = _cleared(self._keys.select(batch, self.timers), excluded) if batch else b""
         for number, key, verdict in self._sql.evaluate_selected(batch, selected):
             if verdict != (None, None) or not self._spec.when or key not in decided:
                 decided[key] = values[number]._replace(record=batch[number]), verdict
@@ -282,7 +274,7 @@ class AlertRule:
         return transitions
 
     def _judge_value(self, key: bytes, value: CurrentValue, verdict: Verdict) -> list[Record]:
-        record, newest_ms = value.record, self._newest_ms.get(shortened(key), 0)
+        record, newest_ms = value.record, self._times.newest_ms(key)
         if value.device.is_overdue or newest_ms != self._restored_ms.get(shortened(key), 0):
             return []
         if RETAINED in record.headers and newest_ms:
@@ -297,7 +289,7 @@ class AlertRule:
     def _inherit(self, key: bytes, record: Record, verdict: Verdict) -> list[Record]:
         """Continue an alarm that the rule has raised under its former name, unless the key has recovered."""
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else KeySubject(self.timers.now)
-        has_newer_record = self._newest_ms.get(shortened(key), 0) > order_ms(record)
+        has_newer_record = self._times.newest_ms(key) > order_ms(record)
         verdict, _ = self._decide(KeySubject(is_firing=True), record, verdict)
         has_recovered = verdict.recovers == 1 and RETAINED not in record.headers
         if subject.is_firing or (subject.since_at is None and (has_newer_record or has_recovered)):
@@ -326,7 +318,7 @@ class AlertRule:
         if len(records) >= BATCH_RECORDS_MIN and self._sql.takes_batches:
             batch = records if isinstance(records, DecodedBatch) else DecodedBatch(records)
             if not batch.has_markers:
-                verdicts = self._sql.evaluate_batch(batch, _cleared(self._select(batch), excluded))
+                verdicts = self._sql.evaluate_batch(batch, _cleared(self._keys.select(batch, self.timers), excluded))
                 numbers = self._notable_records(verdicts, batch)
                 self._advance_healthy(verdicts, batch.times_ms, numbers)
                 if ignored := verdicts.indexes(IGNORED):
@@ -334,8 +326,7 @@ class AlertRule:
         for number in numbers:
             record = records[number]
             if is_marker(record):
-                self._newest_ms.clear()
-                self._intervals.clear()
+                self._times.clear()
                 subjects = [key for key in self.store.entries if key.startswith(_KEY)]
                 transitions += [item for key in subjects for item in self._forget(key)]
                 continue
@@ -353,9 +344,13 @@ class AlertRule:
                 outcomes.setdefault(result, []).append(number)
         if verdicts and self._measurements.has_limit_fields:
             self._note_undecided(verdicts, records)
-        self._limit_times()
+        self._times.limit(self._timed_keys_max)
         self._save_timers(is_urgent=bool(transitions) or self.timers.has_matched != had_matched)
         return Result(transitions, failed, outcomes)
+
+    @property
+    def _timed_keys_max(self) -> int:
+        return RECORDS_MAX if self.is_starting else 2 * TIMED_KEYS_MAX
 
     @property
     def can_skip(self) -> bool:
@@ -370,11 +365,11 @@ class AlertRule:
             return None
         if not (batch := patterns.narrowed(whole, self._spec.key) if self._spec.key else whole):
             return RecordCounts(received=len(whole), filtered=len(whole))
-        verdicts = self._sql.evaluate_batch(batch, self._select(batch))
+        verdicts = self._sql.evaluate_batch(batch, self._keys.select(batch, self.timers))
         if self._notable_records(verdicts, batch):
             return None
         self._advance_healthy(verdicts, batch.times_ms, ())
-        self._limit_times()
+        self._times.limit(self._timed_keys_max)
         delivered = len(batch) - verdicts.codes.count(IGNORED)
         return RecordCounts(received=len(whole), delivered=delivered, filtered=len(whole) - delivered)
 
@@ -404,22 +399,6 @@ class AlertRule:
                 if verdict := VERDICTS.get(verdicts.codes[number]):
                     self._undecided.observe(key, records[number], verdict.violates, self.timers.now)
 
-    def _select(self, batch: DecodedBatch) -> bytes:
-        """For each record, whether it matches `key`."""
-        if not self._spec.key:
-            return b"\1" * len(batch)
-        known, keys, unknown = self._key_matches, batch.subjects.short_keys, 2
-        if len(known) > 2 * TIMED_KEYS_MAX or self.timers.now - self._matched_at > LASTS_S / 2:  # renews the notices
-            known.clear()
-            self._matched_at = self.timers.now
-        mask = bytearray(map(known.get, keys, repeat(unknown)))
-        number = -1
-        while (number := mask.find(unknown, number + 1)) >= 0:
-            mask[number] = known[keys[number]] = self._matches_key(batch[number])
-        if not self.timers.has_matched:  # the warning depends on the time
-            self._matches_key(batch[0])
-        return bytes(mask)
-
     def _notable_records(self, verdicts: BatchVerdicts, batch: DecodedBatch) -> list[int]:
         """The indexes of the selected records, except those of keys that are and stay healthy."""
         if not self._spec.when or (self._spec.by and UNEVALUATED in verdicts.codes):
@@ -431,7 +410,7 @@ class AlertRule:
         notable -= {_TOPIC, _TIMES}
         times_ms = batch.times_ms
         if 1 in (is_timed := verdicts.mask(*DECISIVE)):
-            newest_ms = map(self._newest_ms.get, compress(short_keys, is_timed), repeat(0))
+            newest_ms = map(self._times.by_key.get, compress(short_keys, is_timed), repeat(0))
             notable.update(compress(compress(keys, is_timed), map(gt, newest_ms, compress(times_ms, is_timed))))
         numbers = compress(range(len(keys)), map(notable.__contains__, keys)) if notable else ()
         return [number for number in numbers if verdicts.codes[number] != IGNORED]
@@ -443,36 +422,12 @@ class AlertRule:
             is_timed[number] = False
         if 1 in is_timed:
             short_keys = compress(verdicts.subjects.short_keys, is_timed)
-            self._note_times(zip(short_keys, compress(times_ms, is_timed), strict=True))
-
-    def _note_times(self, times: Iterable[tuple[bytes, int]]) -> None:
-        """Note the timestamps of current records, by shortened key."""
-        newest_ms, intervals = self._newest_ms, self._intervals
-        for key, time_ms in times:
-            if (gap_ms := time_ms - newest_ms.get(key, time_ms)) > GAP_MS_MIN:
-                intervals[key] = intervals.get(key, KeyInterval()).after_gap(gap_ms // 1000, self.timers.now)
-            newest_ms[key] = time_ms
-
-    def _matches_key(self, record: Record) -> bool:
-        key, pattern, timers = (record.key or b"").decode(errors="replace"), self._spec.key, self.timers
-        if fnmatchcase(key, pattern):
-            timers.has_matched = True
-            self._key_warning = ""
-            return True
-        if fnmatchcase(key.casefold(), pattern.casefold()):
-            self._notices.add("key", f"the rule ignores keys that differ from `{pattern}` only in case")
-        elif not (timers.has_matched or self._key_warning):
-            if self._ignored_at is None:
-                self._ignored_at = timers.now
-            if timers.now - self._ignored_at >= UNMATCHED_S or fnmatchcase(key, f"*/{pattern}"):
-                sample = key_text(record.key or b"")
-                self._key_warning = f"no key so far matches `{pattern}`; the topic has keys such as `{sample}`"
-        return False
+            self._times.note(zip(short_keys, compress(times_ms, is_timed), strict=True), self.timers.now)
 
     def _apply(self, partition: int, record: Record) -> list[Record] | Outcome:
         """The transitions that a record causes, or the reason why it does not count."""
         spec = self._spec
-        if spec.key and not self._matches_key(record):
+        if not self._keys.matches(record, self.timers):
             return "filtered"
         if record.value is None:
             return self._forget(subject_of(record))
@@ -491,6 +446,7 @@ class AlertRule:
         if RETAINED in record.headers:
             return self._apply_retained(key, record, verdict)
         if verdict.violates and self._reported_until and self._was_reported(key, record):
+            self._times.forget(key)  # queued messages share a time, so this one may still be the current value
             return []
         causes: Sequence[str] = ()
         if subject is not None and (subject.is_firing or subject.since_at is not None or subject.late):
@@ -510,16 +466,16 @@ class AlertRule:
         if has_verdict and (key in self._latest or len(self._latest) < 2 * DETAILED_MAX):
             self._latest[key] = record
         subject = subject or KeySubject(self.timers.now)
-        if has_verdict or not is_late(order_ms(record), self._newest_ms.get(shortened(key), 0)):
+        if has_verdict or not is_late(order_ms(record), self._times.newest_ms(key)):
             subject.causes = tuple(causes)
         return self._apply_current(key, subject, record, verdict)
 
     def _was_reported(self, key: bytes, record: Record) -> bool:
         """Whether a violating record belongs to a violation that has ended under a former name of the rule."""
-        return not self._judged_at and event_time(record) < self._reported_until.get(key_text(key[1:]), 0.0)
+        return not self._judged_at and event_time(record) <= self._reported_until.get(key_text(key[1:]), 0.0)
 
     def _apply_retained(self, key: bytes, record: Record, verdict: Verdict) -> list[Record]:
-        """Its timestamp is not noted, so `_newest_ms` has only the keys with live readings."""
+        """Its timestamp is not noted, so `_times` has only the keys with live readings."""
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else KeySubject(self.timers.now)
         if not verdict.violates or subject.is_firing or subject.since_at is not None:
             return []
@@ -527,7 +483,7 @@ class AlertRule:
             if len(self._held_retained) < RECORDS_MAX:
                 self._held_retained[key] = record, verdict
             return []
-        if shortened(key) in self._newest_ms:
+        if shortened(key) in self._times.by_key:
             text = f"a retained message of {key_text(key[1:]) or self._topic} violates the rule"
             self._notices.add("retained", f"{text}, but its last live reading does not; check the device")
             return []
@@ -554,13 +510,12 @@ class AlertRule:
 
     def _advance_time(self, key: bytes, subject: KeySubject | None, time_ms: int) -> bool:
         """Make a timestamp the newest of its key. Returns false if it is late."""
-        short_key = shortened(key)
-        newest_ms = self._newest_ms.get(short_key, 0)
+        newest_ms = self._times.newest_ms(key)
         if is_late(time_ms, newest_ms) or (subject is not None and is_late(time_ms, subject.since_ms)):
             self._late_keys.observe(key[1:], is_late=True)
             return False
         self._late_keys.observe(key[1:], is_late=False)
-        self._note_times([(short_key, time_ms)])
+        self._times.note([(shortened(key), time_ms)], self.timers.now)
         if subject is not None:
             subject.late = None
             if time_ms < subject.since_ms:
@@ -571,9 +526,9 @@ class AlertRule:
     def _hold_late(self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict) -> None:
         """Keep the verdict of a late record, unless it is known to be old."""
         now, time_ms, arrival_ms = self.timers.now, order_ms(record), arrival_ms_of(record)
-        newest_ms = max(self._newest_ms.get(shortened(key), 0), subject.since_ms)
+        newest_ms = max(self._times.newest_ms(key), subject.since_ms)
         has_arrived_before = arrival_ms is not None and arrival_ms < newest_ms - AHEAD_S_MAX * 1000
-        if has_arrived_before or _is_resent(record):
+        if has_arrived_before or is_resent(record):
             return
         subject.late = LateRun.with_record(subject.late, now, time_ms)
         if subject.late.is_new(verdict):
@@ -583,7 +538,7 @@ class AlertRule:
         self._put(key, subject)
 
     def _check_late(self, key: bytes, subject: KeySubject, run: LateRun, now: float) -> list[Record]:
-        next_due_at = self._intervals.get(shortened(key), KeyInterval()).due_at
+        next_due_at = self._times.next_due_at(key)
         if run.is_due(now, next_due_at, is_firing=subject.is_firing):
             return self._follow_clock(key, subject, run, now)
         is_in_grace = self.timers.now - run.began_at < GRACE_S
@@ -592,8 +547,8 @@ class AlertRule:
         return []
 
     def _confirms_late(self, key: bytes, run: LateRun, record: Record) -> bool:
-        time_ms, newest_ms = order_ms(record), self._newest_ms.get(shortened(key), 0)
-        is_current = not (is_late(time_ms, newest_ms) or _is_resent(record))
+        time_ms, newest_ms = order_ms(record), self._times.newest_ms(key)
+        is_current = not (is_late(time_ms, newest_ms) or is_resent(record))
         return is_current and run.is_confirmed_by(self.timers.now, time_ms, newest_ms)
 
     def _follow_clock(self, key: bytes, subject: KeySubject, run: LateRun, now: float) -> list[Record]:
@@ -611,28 +566,10 @@ class AlertRule:
             transitions.append(self._toggle(key, subject, time.time()))
         self._clocks_set_back.add(key[1:], run.last_ms, self.timers.now - run.last_at)
         self._late_keys.observe(key[1:], is_late=False)
-        self._newest_ms[shortened(key)], self._times_due_at = run.last_ms, 0.0
+        self._times.set_back(key, run.last_ms)
         subject.late, subject.since_ms = None, _UNTIMED
         self._put(key, subject)
         return transitions
-
-    def _limit_times(self) -> None:
-        if len(self._newest_ms) > (RECORDS_MAX if self.is_starting else 2 * TIMED_KEYS_MAX):
-            self._newest_ms = self._most_recent_times()
-            self._intervals = {key: item for key, item in self._intervals.items() if key in self._newest_ms}
-
-    def _most_recent_times(self) -> dict[bytes, int]:
-        if len(self._newest_ms) <= TIMED_KEYS_MAX:
-            return self._newest_ms
-        return dict(sorted(self._newest_ms.items(), key=itemgetter(1))[-TIMED_KEYS_MAX:])
-
-    def _save_times(self) -> None:
-        """Storing them with every batch would multiply the writes of a rule whose keys are all healthy."""
-        if self.timers.now >= self._times_due_at and (self._newest_ms or _TIMES in self.store.entries):
-            times = self._most_recent_times()
-            intervals = list(map(self._intervals.get, times)) if self._intervals else []
-            self.store.put(_TIMES, _encode(NewestTimes(by_key=times, intervals=intervals)))
-            self._times_due_at = self.timers.now + max(TIMES_SAVE_S_MIN, len(self._newest_ms) / TIMES_SAVED_PER_S)
 
     def _apply_current(self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict) -> list[Record]:
         now, time_ms = self.timers.now, order_ms(record)
@@ -763,7 +700,7 @@ class AlertRule:
         self._undecided.update_warning(timers.now)
         if self._sql.has_seen_all_fields:
             timers.complete = self._definition
-        self._save_times()
+        self._times.save(timers.now)
         self._save_timers()
         self._detailed = heapq.nsmallest(DETAILED_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))
         kept = self.alarm_keys if len(self._latest) > DETAILED_MAX else self.store.entries
@@ -781,8 +718,7 @@ class AlertRule:
         stored = self.store.entries.get(key)
         self.store.put(key, None)
         self._listed_at.pop(key, None)
-        self._newest_ms.pop(shortened(key), None)
-        self._intervals.pop(shortened(key), None)
+        self._times.forget(key)
         self._undecided.forget(key)
         if stored and (subject := _decode(stored)).is_firing:
             return [self._toggle(key, subject, time.time(), outcome=outcome)]
@@ -855,11 +791,6 @@ class AlertRule:
             text = violation.headline or text
         occurrence = Occurrence(violation.serial, violation.raised_at, self._edition > 1, violation.since_at)
         return Alarm(name, text, occurrence, violation.record_key, violation.label_candidates)
-
-
-def _is_resent(record: Record) -> bool:
-    """Whether an operator has sent a record, so that it is no evidence about its device's clock."""
-    return has_redriven([record]) or is_imported(record)
 
 
 def _cleared(mask: bytes, indexes: set[int]) -> bytes:

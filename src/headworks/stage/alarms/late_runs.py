@@ -12,7 +12,10 @@ from __future__ import annotations
 import msgspec
 
 from headworks.model.alarms.rules import Violation
+from headworks.records.event_order import is_imported
 from headworks.stage.alarms.verdicts import Verdict
+from headworks.streams.client.dead_letters import has_redriven
+from headworks.streams.log.record_batch import Record
 
 GRACE_S = 30.0  # for a current record, and the length of a series
 JITTER_S = 10.0  # by which timestamps may outrun the rule's clock
@@ -92,3 +95,8 @@ class LateRun(msgspec.Struct, array_like=True, gc=False):
         """
         is_distinct = (newest_ms - self.first_ms) / 1000 > JITTER_S  # otherwise both cases look the same
         return is_distinct and now - self.began_at >= GRACE_S and self.is_continued_by(now, time_ms)
+
+
+def is_resent(record: Record) -> bool:
+    """Whether an operator has sent a record, so that it is no evidence about its device's clock."""
+    return has_redriven([record]) or is_imported(record)

@@ -181,10 +181,8 @@ class AlertWatch:
         for id in resolved.keys() & alerts.keys():
             if is_retired(alerts[id]) or alerts[id].problem.is_standby:
                 self._memory.well[id] = -inf  # no delay
-        active, expired = (
-            silences_in("active", controls, now.wall, node),
-            silences_in("expired", controls, now.wall, node),
-        )
+        active = silences_in("active", controls, now.wall, node)
+        expired = silences_in("expired", controls, now.wall, node)
         replaced = predecessors(state) | silence_predecessors(self._unit_data.devices, alerts)
         findings = Findings(problems.values(), resolved, active, expired, replaced)
         if (seen := judge(alerts, findings, self._memory, settings, now)) is not None:

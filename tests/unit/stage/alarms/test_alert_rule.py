@@ -161,7 +161,8 @@ def test_a_rule_classifies_filtered_late_and_failed_records():
 
 
 def test_the_timestamps_of_healthy_keys_are_bounded(monkeypatch):
-    monkeypatch.setattr("headworks.stage.alarms.alert_rule.TIMED_KEYS_MAX", 5)
+    for module in ("alert_rule", "key_times"):
+        monkeypatch.setattr(f"headworks.stage.alarms.{module}.TIMED_KEYS_MAX", 5)
     watch = Watch(when="c > 90")
     for number in range(100):
         watch.send(str(number) * 500, c=1)

@@ -215,6 +215,14 @@ def test_a_renamed_rule_does_not_repeat_violations_that_have_ended() -> None:
     assert send(rule, *ended, record("b", {"level": 4}, 2)) == ["c firing", "c resolved", "b firing"]
 
 
+def test_a_renamed_rule_judges_a_value_that_was_queued_with_an_ended_violation() -> None:
+    rule = rule_of(when="level > 3")
+    rule.begin_backlog(RuleStart(reported_until={"a": START_MS / 1000}))
+    queued = [record("a", {"level": level}) for level in (4, 1, 5)]
+    assert send(rule, *queued) == []
+    assert states(rule.judge_current(CurrentValues([CurrentValue(queued[-1], KnownDevice(0, 0))]))) == ["a firing"]
+
+
 @pytest.mark.parametrize(("when", "warns"), [("level > 3", False), ("levle > 3", True)])
 def test_a_field_from_an_earlier_run_is_not_reported_as_missing(when: str, warns: bool) -> None:
     first, restarted = rule_of(when="level > 3"), rule_of(when=when)

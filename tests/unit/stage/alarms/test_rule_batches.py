@@ -141,7 +141,7 @@ def test_skipping_batches_changes_no_result(settings, monkeypatch):
             assert results_of(skipping, [records]) == expected
         else:
             assert (results_of(skipping, [])[0], counts) == expected
-        assert skipping._newest_ms == single._newest_ms
+        assert skipping._times.by_key == single._times.by_key
         skips += counts is not None
         transitions += len(expected[0])
     assert skips > 10
