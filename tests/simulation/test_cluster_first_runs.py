@@ -99,7 +99,7 @@ class Scenario:
         return next(node for name, node, _ in self.running() if name == f"shop/{unit}")
 
     def untested(self) -> list[str]:
-        return convergence.untested_units(self.first.apps.status.cluster(), "shop")
+        return convergence.untested_units(self.first.apps.status.cluster(), "shop", ("ems", "writer", "agent"))
 
     def faults(self) -> list[str]:
         return [condition.id for condition in self.first.conditions.all()]
@@ -282,6 +282,24 @@ def test_a_node_that_has_rolled_back_alone_follows_its_placement(tmp_path: Path)
         await scenario.first.apps.drain(scenario.host_of("ems"), draining=True)
         await asyncio.sleep(OFF_S)
         assert [entry for entry in scenario.running() if entry[0] == "shop/ems"] == [("shop/ems", host.name, "1.1")]
+
+    simulate(tmp_path, script)
+
+
+def test_a_server_that_dies_during_its_smoke_test_is_pending_and_its_service_untested(tmp_path: Path) -> None:
+    async def script(scenario: Scenario) -> None:
+        scenario.place, host = NodeChoice(names=("n2",)), scenario.world.nodes["n2"]
+        await scenario.deploy(1)
+        request = await scenario.deploy(2, wait_s=0.0)
+        while host.system.state.deployments["shop"].rollout is None:
+            await asyncio.sleep(0.05)
+        host.power_off()
+        request = await scenario.first.apps.registry.request(request.id, 100)
+        assert request.result == "deployed shop 1.2 on 2 nodes; pending on n2 (offline)"
+        assert scenario.untested() == ["ems"]
+        host.power_on()
+        await asyncio.sleep(OFF_S)
+        assert scenario.violations("1.2") == []
 
     simulate(tmp_path, script)
 

@@ -117,6 +117,30 @@ def test_dropped_records_are_processed_again_by_any_number_of_instances(app: App
     assert app.numbers() == [*range(40)] and not app.incidents
 
 
+@pytest.mark.parametrize("passes", [False, True])
+def test_records_that_an_untested_release_has_dropped_are_processed_by_the_next(
+    app: App, monkeypatch: pytest.MonkeyPatch, passes: bool
+) -> None:
+    app.run(FIRST)
+    app.write()
+    delivery = catch_up(app.start(replace(SECOND, awaits_test=True), sql=NOTHING))
+    monkeypatch.setattr(tracker, "POLL_S", -1.0)
+    app.verdicts = replace(SECOND, awaits_test=not passes)
+    delivery._measure_backlog(at_once=True)
+    delivery._close()
+    app.run(Verdicts(3, "v3", untested=frozenset({2, 3})))
+    assert app.numbers() == [n for n in range(30) if not (passes and 10 <= n < 20)] and not app.incidents
+
+
+def test_a_release_that_was_replaced_after_failing_its_tests_is_an_incident(app: App) -> None:
+    app.run(FIRST)
+    app.run(replace(SECOND, awaits_test=True), sql=EVEN)
+    app.run(Verdicts(3, "v3", rejected={2: Rejection()}))
+    assert app.incident.startswith("release v2 never passed its smoke tests, and was replaced after processing")
+    app.repair()
+    assert app.numbers() == [*range(30)]
+
+
 def test_a_manual_rollback_reverts_no_data(app: App) -> None:
     app.run(FIRST)
     app.run(SECOND, sql=NOTHING)

@@ -17,7 +17,7 @@ Called by `system/cluster/apps/cluster_status.py`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from typing import NamedTuple
 
@@ -166,11 +166,29 @@ def _preparation_fault(cluster: Cluster, app: str, node: str) -> Condition | Non
     return _fault(f"prepare:{app}:{node}", text, fix, affects=(app,))
 
 
-def untested_units(cluster: Cluster, app: str) -> list[str]:
-    """The services of the current release whose first run is still to come on some node."""
-    reports = (cluster.report(node, app) for node in cluster.nodes if cluster.share(node, app) is not None)
-    current = (report for report in reports if report.release == cluster.apps[app].current)
-    return sorted({unit for report in current for unit in report.untested if unit not in report.failing})
+def untested_units(cluster: Cluster, app: str, with_tests: Collection[str] = ()) -> list[str]:
+    """The services of the current release whose first run is still to come on some node.
+
+    `with_tests` are its units that have smoke tests. They are untested if only nodes that are down would run them.
+    """
+    number, untested, skipped = cluster.apps[app].current, set[str](), set[str]()
+    for node in cluster.nodes:
+        if (assignment := cluster.share(node, app)) is None:
+            continue
+        if (report := cluster.report(node, app)).release == number:
+            untested |= set(report.untested) - set(report.failing)
+        elif not cluster.lives(node):
+            skipped |= assignment.units.keys() - _unchanged_units(cluster, app, report.release)
+    return sorted(untested | (skipped.intersection(with_tests) - cluster.verified_units(app, number)))
+
+
+def _unchanged_units(cluster: Cluster, app: str, since: int) -> set[str]:
+    old, new = cluster.release(app, since), cluster.release(app, cluster.apps[app].current)
+    if old is None or new is None:
+        return set()
+    return {
+        name for name, unit in new.units.items() if unit.run and name in old.units and old.units[name].run == unit.run
+    }
 
 
 def _outdated_fault(cluster: Cluster, app: str, node: str) -> Condition | None:
@@ -222,7 +240,8 @@ def _fix_hint(cluster: Cluster, app: str, node: str) -> str:
     current = cluster.apps[app].current
     if cluster.preparation_error(node, app, current):
         return f"Fix the cause on {node}; the node retries automatically."
-    return f"Fix the cause on {node}, then run `hw upgrade {app} {_release_name(cluster, app, current)}`."
+    retry = f"Fix the cause on {node}, then run `hw upgrade {app} {_release_name(cluster, app, current)}`."
+    return f"{retry} If the release is at fault, run `hw rollback {app}`."
 
 
 def _reported_units(cluster: Cluster, app: str, node: str) -> Units:

@@ -9,11 +9,12 @@ alone moves no instances.
 from __future__ import annotations
 
 from collections.abc import Collection
+from itertools import filterfalse
 
 from msgspec.structs import replace
 
 from headworks.core.cluster.own_assignment import to_prepare
-from headworks.core.cluster.view import Cluster
+from headworks.core.cluster.view import EMPTY_REPORT, Cluster
 from headworks.model.cluster.assignments import UNPREPARED, ClusterApp, NodeRollout
 
 NAMED_MAX = 5
@@ -65,9 +66,12 @@ def unconfirmed_canary(cluster: Cluster, app: str, rollout: NodeRollout | None) 
 
 
 def with_pending(cluster: Cluster, name: str, app: ClusterApp, targets: Collection[str]) -> ClusterApp:
-    """Record in the newest result of an app which skipped edge nodes have not applied it."""
+    """Record in the newest result of an app which skipped nodes have not applied it."""
     ended, pending = app.ended[-1], []
-    for node in sorted(node for node, member in cluster.nodes.items() if member.edge and not cluster.lives(node)):
+    edges = {node for node, member in cluster.nodes.items() if member.edge}
+    servers = cluster.nodes.keys() - edges
+    has_old_server = not all(cluster.reports.get(node, EMPTY_REPORT).has_trials for node in servers)  # see `Ended`
+    for node in sorted(filterfalse(cluster.lives, edges if has_old_server else edges | (servers & set(targets)))):
         report = cluster.report(node, name)
         if app.hold is not None and app.hold.request == ended.request:
             is_applied = cluster.share(node, name) is None or report.held == app.hold.held

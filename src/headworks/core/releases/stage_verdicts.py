@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from headworks.core.cluster.releases import is_rejected
 from headworks.core.releases.deployed_apps import releases_of
-from headworks.core.releases.verdicts import Verdict, release_named, restored_release, verdict
+from headworks.core.releases.verdicts import Verdict, release_named, restored_release, trials_of, verdict
 from headworks.model.cluster.assignments import ClusterApp
 from headworks.model.digests import run_digest
 from headworks.model.releases.record_spans import Rejection, Verdicts
@@ -25,7 +25,9 @@ def verdicts_for(state: State, instance: Instance, cluster: ClusterApp | None = 
     by_verdict = {kind: list[Release]() for kind in Verdict}
     for release in releases_of(state, unit.app):
         by_verdict[verdict(state, release)].append(release)
-    rejected = _rejected_in_cluster(cluster or ClusterApp()) | {
+    failed = (release for release in by_verdict[Verdict.UNTESTED] if _has_failed(release, unit.full_name))
+    rejected = {release.number: Rejection() for release in failed if release is not own}
+    rejected |= _rejected_in_cluster(cluster or ClusterApp()) | {
         release.number: Rejection(release.ended_at, _is_unchanged(state, release, unit.full_name))
         for release in by_verdict[Verdict.REJECTED]
     }
@@ -35,7 +37,8 @@ def verdicts_for(state: State, instance: Instance, cluster: ClusterApp | None = 
         untested.clear()  # a verified release has superseded them
     if cluster is not None and cluster.rollout is not None and not cluster.rollout.is_back:
         untested.add(cluster.rollout.new)
-    return Verdicts(own.number, own.name, run.digest, frozenset(untested - rejected.keys()), rejected)
+    undecided, awaits_test = frozenset(untested - rejected.keys()), unit.full_name in trials_of(own)
+    return Verdicts(own.number, own.name, run.digest, undecided, rejected, awaits_test=awaits_test)
 
 
 def unit_in(release: Release | None, name: str) -> UnitSpec | None:
@@ -54,6 +57,12 @@ def _release_of_run(state: State, unit: UnitSpec, name: str) -> Release | None:
         return has_stage, declared is not None and declared.env == unit.env, release is in_use, release.number
 
     return max((release for release in releases_of(state, unit.app) if release.name == name), key=similarity)
+
+
+def _has_failed(release: Release, name: str) -> bool:
+    """Such a release stays if it cannot be rolled back, or if the next one arrives first."""
+    trial = trials_of(release).get(name)
+    return trial is not None and bool(trial.failure)
 
 
 def _is_unchanged(state: State, release: Release, name: str) -> bool:

@@ -200,7 +200,7 @@ class Ended(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True)
     text: str = ""
     nodes: int = 0  # that activated it
     has_place: bool = True
-    pending: str = ""  # the skipped edge nodes; 0.1.0 rejects this field, but is never in a cluster with edge nodes
+    pending: str = ""  # the skipped nodes; 0.1.0 rejects this field, but is never in a cluster with edge nodes
 
 
 class ClusterApp(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):

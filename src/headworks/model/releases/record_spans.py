@@ -49,6 +49,7 @@ class ReleaseSpan(msgspec.Struct, frozen=True, omit_defaults=True):
     state: SpanState = "trial"
     period_ms: tuple[int, int] | None = None  # of a reported span: the timestamps of its records, end exclusive
     node: str = ""  # of a cluster: the last one on which the release processed it
+    awaits_test: bool = False  # the stage has smoke tests, and is not known to have passed them in this release
 
     @property
     def has_output(self) -> bool:
@@ -115,7 +116,7 @@ def time_text(time_ms: int) -> str:
 
 
 class Rejection(msgspec.Struct, frozen=True):
-    """A release that was rolled back automatically or cancelled."""
+    """A release that was rolled back automatically or cancelled, or replaced after the stage failed its tests."""
 
     ended_at: float | None = None  # of its rollback, wall clock
     is_unchanged: bool = False  # the restored release runs the stage in the same way
@@ -135,4 +136,5 @@ class Verdicts(msgspec.Struct, frozen=True):
     rejected: dict[int, Rejection] = {}
     is_partial: bool = False
     node: str = ""  # of a cluster
+    awaits_test: bool = False  # the calling stage has yet to pass the smoke tests of `release`
     schema: str = "hw.self.releases/1"

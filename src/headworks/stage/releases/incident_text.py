@@ -12,12 +12,15 @@ from headworks.stage.recompute.ranges import keeps_time
 from headworks.stage.route import Route
 
 
-def incident_text(route: Route, app: str, spans: Sequence[ReleaseSpan], *, is_redone: bool) -> str:
+def incident_text(
+    route: Route, app: str, spans: Sequence[ReleaseSpan], *, is_redone: bool, is_replaced: bool = False
+) -> str:
     """`spans` belong to one release, and have their `period_ms`. A long text is cut before the command."""
     (start_ms, end_ms), target = period_of(spans), route.target.shown
     records = describe_positions(spans) if SOURCES[route.source.kind].replayable else "its input"
     period = f"{time_text(start_ms)} to {time_text(end_ms + 999)}"
-    parts = [f"release {spans[0].name} was rolled back after processing {records} ({period})"]
+    outcome = "never passed its smoke tests, and was replaced" if is_replaced else "was rolled back"
+    parts = [f"release {spans[0].name} {outcome} after processing {records} ({period})"]
     has_output = any(span.has_output for span in spans)
     if is_redone:
         parts.append("these records were processed again")

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from headworks.model.releases.record_spans import ReleaseSpan, Verdicts
+from headworks.model.releases.record_spans import Rejection, ReleaseSpan, Verdicts
 from headworks.model.stage.positions import Position, topic_id
 
 
@@ -40,6 +40,9 @@ def review(spans: Sequence[ReleaseSpan], verdicts: Verdicts, reviewer: Reviewer)
 
     A stage that has moved to a node with an older release does not wait for the verdict on the newer one. It processes
     a span without output again at once, as it would have done had the deployment been slower.
+
+    A release that was replaced before the stage passed its smoke tests gets no verdict. If it has only consumed
+    records, as a filter that drops everything does, it counts as rejected.
     """
     kept, rejected, undecided = list[ReleaseSpan](), list[ReleaseSpan](), list[ReleaseSpan]()
     for span in spans:
@@ -47,6 +50,8 @@ def review(spans: Sequence[ReleaseSpan], verdicts: Verdicts, reviewer: Reviewer)
             continue
         rejection = verdicts.rejected.get(span.release)
         is_same = span.transform == reviewer.transform
+        if rejection is None and span.release < verdicts.release and span.awaits_test and not span.has_output:
+            rejection = Rejection()
         if rejection is None and span.release in verdicts.untested:
             if span.release > verdicts.release and not is_same:
                 undecided.append(span)

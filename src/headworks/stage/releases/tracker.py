@@ -141,7 +141,8 @@ class ReleaseTracker:
             release = (self._verdicts.release, self._verdicts.name, transform_digest(route, self._verdicts.code))
             for number, start in missing.items():
                 begun = ReleaseSpan(*release, self._source, number, start, now_ms, node=self._verdicts.node)
-                spans.append(replace(begun, target_offsets=offsets, producers=producers))
+                awaits_test = self._verdicts.awaits_test
+                spans.append(replace(begun, target_offsets=offsets, producers=producers, awaits_test=awaits_test))
         node = os.environ.get("HEADWORKS_TOPICS_NODE", "") if route.target.is_shared else ""
         identity = (variable("HEADWORKS_APP"), route.stage_name, route.target.shown, node)
         return ReleaseJournal(*identity, journal.revision, tuple(spans))
@@ -223,7 +224,9 @@ class ReleaseTracker:
     def _report(self, spans: Sequence[ReleaseSpan], *, is_redone: bool) -> SpanState:
         """Log or report the spans of one release, and return their state."""
         route, first = self._route, spans[0]
-        text = incident_text(route, variable("HEADWORKS_APP"), spans, is_redone=is_redone)
+        assert self._verdicts is not None
+        is_replaced = first.release < self._verdicts.release and first.awaits_test
+        text = incident_text(route, variable("HEADWORKS_APP"), spans, is_redone=is_redone, is_replaced=is_replaced)
         if is_redone and not any(span.has_output or span.has_dead_letters for span in spans):
             log.info("%s", text)
             return "redone"
@@ -262,16 +265,23 @@ class ReleaseTracker:
         if self._store is None or self._verdicts is None:
             return
         now, own = time.monotonic(), self._verdicts.release
-        spans = (span for span in self._journal.spans if self._route.chain.has(span.partition))
+        spans = [span for span in self._journal.spans if self._route.chain.has(span.partition)]
+        awaits_test = any(span.awaits_test and self._is_own(span) for span in spans)
+        awaits_verdict = any(span.state == "trial" and span.release != own for span in spans)
         with suppress(Error):  # the next call tries again
-            if now - self._polled_at > POLL_S and any(span.state == "trial" and span.release != own for span in spans):
+            if now - self._polled_at > POLL_S and (awaits_test or awaits_verdict):
                 self._polled_at = now
                 if (verdicts := fetch_verdicts()) is not None and verdicts.release == own:
                     self._verdicts = verdicts
                     self.settle(None)
+                    if awaits_test and not verdicts.awaits_test:
+                        self._change_spans(self._as_tested)
             if self._store.is_in_kafka and now - self._renewed_at > RENEW_S:
                 self._change_spans(lambda span: span, renews=True)
                 self._renewed_at = now
+
+    def _as_tested(self, span: ReleaseSpan) -> ReleaseSpan:
+        return replace(span, awaits_test=False) if self._is_own(span) else span
 
     def _change_spans(self, change: Callable[[ReleaseSpan], ReleaseSpan], *, renews: bool = False) -> None:
         assert self._store is not None

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from headworks.core.apply_config import with_derived
 from headworks.core.releases.stage_verdicts import verdicts_for
 from headworks.model import codec
 from headworks.model.cluster.assignments import ClusterApp, Ended, NodeRollout
+from headworks.model.releases.releases import Trial
 from headworks.model.specs import Ready
 from headworks.model.state import State
 from support.releases import deploy, release, service
@@ -43,3 +45,16 @@ def test_the_cluster_supplies_the_verdict(
     verdicts = verdicts_for(state, state.instances["shop/clean"], cluster)
     assert verdicts is not None and (verdicts.release, verdicts.name) == (1, "1.1")
     assert ([*verdicts.untested], [*verdicts.rejected]) == (untested, rejected)
+
+
+@pytest.mark.parametrize(
+    ("unit", "failure", "rejected"), [("clean", "wrong", [0]), ("clean", "", []), ("api", "wrong", [])]
+)
+def test_a_replaced_release_is_rejected_for_the_stage_that_failed_its_tests(
+    state: State, unit: str, failure: str, rejected: list[int]
+) -> None:
+    own = replace(state.releases["shop/1"], trials={"shop/clean": Trial()})
+    former = replace(own, number=0, name="1.0", trials={f"shop/{unit}": Trial(failure=failure)})
+    state = replace(state, releases={"shop/0": former, "shop/1": own})
+    verdicts = verdicts_for(state, state.instances["shop/clean"])
+    assert verdicts is not None and verdicts.awaits_test and [*verdicts.rejected] == rejected

@@ -20,6 +20,7 @@ from headworks.core.cluster.convergence import NodeRelease, missing_instances, n
 from headworks.core.releases import verdicts
 from headworks.core.releases.deployed_apps import release_of
 from headworks.core.releases.release_history import cluster_history
+from headworks.core.releases.upgrade_waves import smoke_of
 from headworks.errors import Conflict, NotFound, Unavailable
 from headworks.model.changes import SettingChange
 from headworks.model.cluster.assignments import ClusterApp, Ended, NodeAssignment
@@ -211,7 +212,9 @@ def _untested(context: ApiContext, apps: ClusterApps, app: str) -> list[str]:
     """An edge node has no reports of the others, and gives its own services."""
     cluster = apps.status.cluster()
     if cluster is not None and app in cluster.apps:
-        return convergence.untested_units(cluster, app)
+        release = release_of(context.controller.state, app, cluster.apps[app].current)
+        units = full_release(release).values() if release is not None else ()
+        return convergence.untested_units(cluster, app, {unit.name for unit in units if smoke_of(unit)})
     return verdicts.untested_units(context.controller.state, app)
 
 
