@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from headworks.errors import Conflict, Unavailable
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.stage.record_counts import RecordCounts
+from headworks.records.frames import Frame
 from headworks.stage.alarms import rule_delivery, shared_commits, topic_feed
-from headworks.stage.alarms.decoded_batch import DecodedBatch
 from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.streams.client.connect import connect
 from headworks.streams.client.dead_letters import REDRIVEN
@@ -107,10 +107,10 @@ def test_a_rule_idles_only_without_state_and_its_wait_is_no_part_of_a_violation(
 
 def test_a_rule_skips_only_records_that_it_would_receive_unchanged(line):
     stage, healthy = line.run(sql="", rule=RuleSpec("hot", when="n > 5")), Record(b"a", b'{"n": 1}')
-    assert stage._skip(DecodedBatch([healthy]), 1)
-    assert not stage._skip(DecodedBatch([healthy._replace(headers=((REDRIVEN, b"1"),))]), 2)
+    assert stage._skip(Frame([healthy]), 1)
+    assert not stage._skip(Frame([healthy._replace(headers=((REDRIVEN, b"1"),))]), 2)
     stage._decoder = SimpleNamespace(for_batch=lambda *_: lambda record: record._replace(value=b'{"n": 9}'))
-    assert not stage._skip(DecodedBatch([healthy]), 2)
+    assert not stage._skip(Frame([healthy]), 2)
 
 
 def test_a_rule_reads_all_partitions(line):
@@ -201,7 +201,7 @@ def test_a_rule_that_has_recovered_reports_no_backlog(line):
 def test_records_that_a_rule_has_skipped_are_not_lost_if_its_wait_fails(line):
     rule = catch_up(rule_process(line, "hot", "n > 5"))
     line.send(1, 2, 3)
-    assert rule._skip(DecodedBatch([Record(b"a", b'{"n": 1}')] * 3), 3)
+    assert rule._skip(Frame([Record(b"a", b'{"n": 1}')] * 3), 3)
     rule._send_shared()
     line.client.delete_records([(line.source, 0)])
     rule._report(Unavailable("the broker is restarting"), 1)

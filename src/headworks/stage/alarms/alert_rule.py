@@ -46,6 +46,7 @@ from headworks.model.signals.current_values import RuleStart
 from headworks.model.signals.device_readings import RECORDS_MAX
 from headworks.model.stage.record_counts import Outcome, RecordCounts
 from headworks.records.event_order import RETAINED, is_late, order_ms, queued_ms
+from headworks.records.frames import Frame
 from headworks.records.record_fields import RecordFields
 from headworks.records.truncation import is_marker
 from headworks.signals.readings import quality_of
@@ -59,7 +60,7 @@ from headworks.stage.alarms.alarm_text import (
     summary_of,
 )
 from headworks.stage.alarms.current_values import CurrentValue, CurrentValues
-from headworks.stage.alarms.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
+from headworks.stage.alarms.frame_subjects import SUBJECT_PREFIX, shortened, subject_of
 from headworks.stage.alarms.key_filter import KeyFilter
 from headworks.stage.alarms.key_patterns import KeyPatterns
 from headworks.stage.alarms.key_times import ENTRY as _TIMES
@@ -234,7 +235,7 @@ class AlertRule:
     def judge_current(self, current: CurrentValues) -> list[Record]:
         """Judge the keys that have sent nothing since `restore`. The rule must have read all of these records."""
         values = [value for value in current.values if not 0 < self._spec.forget_s <= value.device.age_s]
-        batch = DecodedBatch(self._rated([value.record for value in values]))
+        batch = Frame(self._rated([value.record for value in values]))
         excluded = self._excluded_by_labels(batch)
         newest = {record.key: number for number, record in enumerate(batch)}
         excluded = {number for number, record in enumerate(batch) if newest[record.key] in excluded}
@@ -316,7 +317,7 @@ class AlertRule:
         excluded = self._excluded_by_labels(records)
         transitions += self._drop(subject_of(records[number]) for number in excluded if not self._spec.by)
         if len(records) >= BATCH_RECORDS_MIN and self._sql.takes_batches:
-            batch = records if isinstance(records, DecodedBatch) else DecodedBatch(records)
+            batch = Frame.of(records)
             if not batch.has_markers:
                 verdicts = self._sql.evaluate_batch(batch, _cleared(self._keys.select(batch, self.timers), excluded))
                 numbers = self._notable_records(verdicts, batch)
@@ -359,7 +360,7 @@ class AlertRule:
         adds_fields = self.latest is not None or self._measurements.invalid.needs_rating
         return is_plain and not adds_fields and (self.timers.has_matched or not self._spec.key)
 
-    def skip(self, whole: DecodedBatch, patterns: KeyPatterns) -> RecordCounts | None:
+    def skip(self, whole: Frame, patterns: KeyPatterns) -> RecordCounts | None:
         """`apply` for a batch that changes no stored state. Returns None and applies nothing if it might."""
         if whole.has_markers:
             return None
@@ -399,7 +400,7 @@ class AlertRule:
                 if verdict := VERDICTS.get(verdicts.codes[number]):
                     self._undecided.observe(key, records[number], verdict.violates, self.timers.now)
 
-    def _notable_records(self, verdicts: BatchVerdicts, batch: DecodedBatch) -> list[int]:
+    def _notable_records(self, verdicts: BatchVerdicts, batch: Frame) -> list[int]:
         """The indexes of the selected records, except those of keys that are and stay healthy."""
         if not self._spec.when or (self._spec.by and UNEVALUATED in verdicts.codes):
             return verdicts.indexes(UNEVALUATED, *VERDICTS)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from fnmatch import fnmatchcase
 from itertools import repeat
 
+from headworks.records.frames import Frame
 from headworks.stage.alarms.alarm_text import key_text
-from headworks.stage.alarms.decoded_batch import DecodedBatch
+from headworks.stage.alarms.frame_subjects import subjects_of
 from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, Timers
 from headworks.stage.notices import LASTS_S, Notices
 from headworks.streams.log.record_batch import Record
@@ -29,11 +30,11 @@ class KeyFilter:
         """Match each key again, because the timers were replaced."""
         self._known.clear()
 
-    def select(self, batch: DecodedBatch, timers: Timers) -> bytes:
+    def select(self, batch: Frame, timers: Timers) -> bytes:
         """For each record, whether it matches."""
         if not self._pattern:
             return b"\1" * len(batch)
-        known, keys = self._known, batch.subjects.short_keys
+        known, keys = self._known, subjects_of(batch).short_keys
         if len(known) > 2 * TIMED_KEYS_MAX or timers.now - self._known_since > LASTS_S / 2:  # renews the notices
             known.clear()
             self._known_since = timers.now

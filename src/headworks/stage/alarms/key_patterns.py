@@ -6,7 +6,8 @@ import threading
 from collections import defaultdict
 from fnmatch import fnmatchcase
 
-from headworks.stage.alarms.decoded_batch import DecodedBatch
+from headworks.records.frames import Frame
+from headworks.stage.alarms.frame_subjects import subjects_of
 
 PATTERNS_MAX, KEYS_MAX = 500, 50_000  # beyond these, they are forgotten and learned again
 PART_FRACTION_MAX = 0.125  # a part is decoded again, which pays only if it is small
@@ -20,7 +21,7 @@ class KeyPatterns:
         self._patterns = set[str]()
         self._matches = dict[bytes, tuple[str, ...]]()  # by shortened key
 
-    def narrowed(self, batch: DecodedBatch, pattern: str) -> DecodedBatch:
+    def narrowed(self, batch: Frame, pattern: str) -> Frame:
         """At least the records whose key matches, if necessary ignoring case, since a rule warns of those."""
         with self._lock:
             if pattern not in self._patterns:
@@ -28,13 +29,13 @@ class KeyPatterns:
                 self._matches = {}
         return batch.once("parts", lambda: self._parts(batch)).get(pattern, batch)
 
-    def _parts(self, batch: DecodedBatch) -> dict[str, DecodedBatch]:
+    def _parts(self, batch: Frame) -> dict[str, Frame]:
         with self._lock:
             if len(self._matches) > KEYS_MAX:
                 self._matches = {}
             patterns, known = self._patterns, self._matches
         by_matches = defaultdict[tuple[str, ...], list[int]](list)
-        for index, short_key in enumerate(batch.subjects.short_keys):
+        for index, short_key in enumerate(subjects_of(batch).short_keys):
             if (matches := known.get(short_key)) is None:
                 matches = known[short_key] = _matching(patterns, batch[index].key or b"")
             by_matches[matches].append(index)
@@ -43,7 +44,7 @@ class KeyPatterns:
             for pattern in matches:
                 indexes[pattern] += members
         return {
-            pattern: DecodedBatch([batch[index] for index in sorted(members)])
+            pattern: Frame([batch[index] for index in sorted(members)])
             for pattern, members in indexes.items()
             if len(members) <= PART_FRACTION_MAX * len(batch)
         }

@@ -10,7 +10,7 @@ from operator import itemgetter
 
 import msgspec
 
-from headworks.stage.alarms.decoded_batch import shortened
+from headworks.stage.alarms.frame_subjects import shortened
 from headworks.stage.alarms.key_intervals import GAP_MS_MIN, KeyInterval
 from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, NewestTimes
 from headworks.stage.transforms.state_store import StateStore

@@ -16,6 +16,7 @@ from math import isnan
 from typing import Any, NamedTuple
 
 from headworks.model.alarms.rules import RuleSpec
+from headworks.records.frames import Frame
 from headworks.records.record_groups import RecordGroup
 from headworks.records.sql.statements import METADATA_COLUMNS, columns_of
 
@@ -63,6 +64,11 @@ class GroupExtents(dict[str, Extent]):
     def __missing__(self, field: str) -> Extent:
         extent = self[field] = Extent.of(self.group.column(field))
         return extent
+
+
+def extents_of(frame: Frame) -> list[GroupExtents]:
+    """One for each group, shared by all rules."""
+    return frame.once("extents", lambda: list(map(GroupExtents, frame.groups)))
 
 
 class PlainLimits:

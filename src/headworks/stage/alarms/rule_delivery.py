@@ -22,6 +22,7 @@ from headworks.errors import Conflict, Error, Refused
 from headworks.model.alarms.rules import Alarms
 from headworks.model.stage.positions import Position
 from headworks.model.stage.record_counts import RecordCounts
+from headworks.records.frames import Frame
 from headworks.stage.alarms.alarm_reports import AlarmReports
 from headworks.stage.alarms.alert_rule import BATCH_RECORDS_MIN, AlertRule
 from headworks.stage.alarms.current_values import (
@@ -32,7 +33,6 @@ from headworks.stage.alarms.current_values import (
     fetch_rule_start,
     tail_of,
 )
-from headworks.stage.alarms.decoded_batch import DecodedBatch
 from headworks.stage.alarms.rule_source import RuleSource
 from headworks.stage.alarms.shared_commits import Membership, RuleCommits, SharedCommits
 from headworks.stage.alarms.topic_feed import Screen
@@ -176,7 +176,7 @@ class RuleDelivery(StatefulDelivery):
     def _must_wake(self) -> bool:
         return self._commits.is_recalled or self._route.stopping.is_set()
 
-    def _skip(self, batch: DecodedBatch, following: int) -> bool:
+    def _skip(self, batch: Frame, following: int) -> bool:
         """Runs in the thread of any rule of the topic, while this one waits."""
         if batch.has_redriven or (decoded := self._converted(batch)) is None:
             return False
@@ -192,7 +192,7 @@ class RuleDelivery(StatefulDelivery):
         self._commits.defer(positions, counts)
         self._topic_target.written.update(positions)
 
-    def _converted(self, batch: DecodedBatch) -> DecodedBatch | None:
+    def _converted(self, batch: Frame) -> Frame | None:
         """Only the first rule looks up the topic's schema."""
         decoder = self._decoder
         decode = decoder and batch.once("decoder", lambda: decoder.for_batch(self._source.name, batch))

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Mapping
 from functools import partial
 
-from headworks.stage.alarms.decoded_batch import DecodedBatch
+from headworks.records.frames import Frame
 from headworks.stage.alarms.topic_feed import Fetched, Screen, TopicFeed, feed_of
 from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.route import Route
@@ -50,7 +50,7 @@ class RuleSource(TopicSource):
         return self.feed.read(self, offsets, wait_s, self.screen)
 
     def _has_redriven(self, records: list[Record]) -> bool:
-        return records.has_redriven if isinstance(records, DecodedBatch) else has_redriven(records)
+        return records.has_redriven if isinstance(records, Frame) else has_redriven(records)
 
     def _waiting_since(self, offsets: Mapping[int, int], ends: Mapping[int, int]) -> float:
         """When the oldest unread record was first seen. Unlike its timestamp, this does not depend on a device."""

@@ -9,7 +9,7 @@ import msgspec
 from headworks.model.alarms.rules import RuleSpec
 from headworks.stage.alarms.alarm_text import key_text
 from headworks.stage.alarms.current_values import CurrentValue
-from headworks.stage.alarms.decoded_batch import SUBJECT_PREFIX
+from headworks.stage.alarms.frame_subjects import SUBJECT_PREFIX
 from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, KeySubject, Timers
 from headworks.stage.alarms.violations import begun_by
 

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from headworks.errors import Error
-from headworks.stage.alarms.decoded_batch import DecodedBatch
+from headworks.records.frames import Frame
 from headworks.stage.alarms.key_patterns import KeyPatterns
 from headworks.stage.alarms.shared_commits import SharedCommits
 from headworks.stage.kafka.fetch_buffer import FetchBuffer
@@ -41,7 +41,7 @@ Fetched = dict[int, tuple[list[Record], int]]  # by partition: the records, and 
 class Screen(NamedTuple):
     """`skip` consumes a batch and returns true, or has no effect. Any thread may call it, but only during `read`."""
 
-    skip: Callable[[DecodedBatch, int], bool]  # takes the offset after the batch, which may be empty
+    skip: Callable[[Frame, int], bool]  # takes the offset after the batch, which may be empty
     must_wake: Callable[[], bool]  # checked after each fetch
     after_fetch: Callable[[], None] = lambda: None  # called in the reader's own thread, if that has fetched
 
@@ -73,7 +73,7 @@ class _Waiter:
 class _Block(NamedTuple):
     start: int
     end: int
-    records: DecodedBatch
+    records: Frame
 
 
 class _Cursor:
@@ -108,7 +108,7 @@ class _Cursor:
 
     def add(self, offsets: Mapping[int, int], fetched: Fetched) -> None:
         if fetched:
-            self.reads.append({n: _Block(offsets[n], end, DecodedBatch(items)) for n, (items, end) in fetched.items()})
+            self.reads.append({n: _Block(offsets[n], end, Frame(items)) for n, (items, end) in fetched.items()})
             self.ends |= {partition: end for partition, (_, end) in fetched.items()}
             while len(self.reads) > READS_KEPT_MIN and self.record_count > self._records_max():
                 self.reads.popleft()
@@ -146,7 +146,7 @@ class TopicFeed:
         self._lock = threading.RLock()
         self._cursors = list[_Cursor]()
         self._cursor_of = dict[Hashable, _Cursor]()
-        self._parts = dict[tuple[int, int], DecodedBatch]()
+        self._parts = dict[tuple[int, int], Frame]()
         self._records_in_parts = 0
 
     def read(
@@ -241,7 +241,7 @@ class TopicFeed:
         """Advance a waiter past the cached records that it skips."""
         while waiter.screen is not None and (cached := cursor.cached(waiter.offsets)):
             ((partition, (records, end)),) = cached.items()
-            batch = records if isinstance(records, DecodedBatch) else DecodedBatch(records)
+            batch = Frame.of(records)
             is_skipped = False
             waiter.is_screening = True
             with self._unlocked(), suppress(Exception):  # the rule meets the error again, in its own thread
@@ -294,15 +294,15 @@ class TopicFeed:
         with suppress(Error):
             cursor.client.close()
 
-    def decoded(self, records: Sequence[Record]) -> DecodedBatch:
+    def decoded(self, records: Sequence[Record]) -> Frame:
         """The same object for all rules that have cut the same part from the fetched records, as a merge does."""
-        if isinstance(records, DecodedBatch):
+        if isinstance(records, Frame):
             return records
         with self._lock:
             identity = id(records[0]), len(records)
             if self._parts.get(identity) != records:
                 self._records_in_parts += 0 if identity in self._parts else len(records)
-                self._parts[identity] = DecodedBatch(records)
+                self._parts[identity] = Frame(records)
             part = self._parts[identity]
             fetched = sum(cursor.record_count for cursor in self._cursors)
             while self._records_in_parts > fetched:

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from headworks.errors import Refused
 from headworks.model.alarms.rules import RuleSpec
+from headworks.records.frames import Frame
 from headworks.records.record_groups import RecordGroup
 from headworks.records.sql.coverage import missing_field_warnings
 from headworks.records.sql.expressions import usage_of
@@ -20,8 +21,8 @@ from headworks.records.sql.rows import Batch
 from headworks.records.sql.statements import columns_of
 from headworks.records.sql.text import normalized
 from headworks.records.typed_records import decode_fields, field_text
-from headworks.stage.alarms.decoded_batch import SUBJECT_PREFIX, DecodedBatch, Subjects, subject_of
-from headworks.stage.alarms.plain_limits import GroupExtents, PlainLimits
+from headworks.stage.alarms.frame_subjects import SUBJECT_PREFIX, Subjects, subject_of, subjects_of
+from headworks.stage.alarms.plain_limits import GroupExtents, PlainLimits, extents_of
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Record
 
@@ -106,19 +107,19 @@ class Evaluator(Sql):
             return subject_of(record), verdict
         return SUBJECT_PREFIX + (b"" if fields["subject"] is None else field_text(fields["subject"]).encode()), verdict
 
-    def evaluate_batch(self, batch: DecodedBatch, is_selected: bytes) -> BatchVerdicts:
+    def evaluate_batch(self, batch: Frame, is_selected: bytes) -> BatchVerdicts:
         """Tombstones stay `UNEVALUATED`. If the query fails on a record, so do all those with values of its types."""
         codes = bytearray(is_selected)
-        keys = list(batch.subjects.keys) if self._spec.by else []
-        for extents in batch.groups if self._spec.when or self._spec.by else ():
+        keys = list(subjects_of(batch).keys) if self._spec.by else []
+        for extents in extents_of(batch) if self._spec.when or self._spec.by else ():
             whole = extents.group
             group = whole.restricted(is_selected) if IGNORED in is_selected else whole
             if group.records and not self._evaluate_group(group, extents, codes, keys):
                 for part in self._uniform_parts(group):
                     self._evaluate_group(part, extents, codes, keys)
-        return BatchVerdicts(codes, Subjects.of(keys, batch.times_ms) if self._spec.by else batch.subjects)
+        return BatchVerdicts(codes, Subjects.of(keys, batch.times_ms) if self._spec.by else subjects_of(batch))
 
-    def evaluate_selected(self, batch: DecodedBatch, is_selected: bytes) -> Iterator[tuple[int, bytes, Verdict]]:
+    def evaluate_selected(self, batch: Frame, is_selected: bytes) -> Iterator[tuple[int, bytes, Verdict]]:
         """The index, subject and verdict of each selected record on which the query does not fail."""
         verdicts = self.evaluate_batch(batch, is_selected) if batch and self.takes_batches else None
         for number in compress(range(len(batch)), is_selected):

@@ -16,13 +16,13 @@ from headworks.model.alarms.rules import RuleSpec
 from headworks.model.specs import PlatformSpec, TopicSchema, TopicSpec
 from headworks.model.stage.specs import StageSpec
 from headworks.records.conversion import RecordConverter
+from headworks.records.frames import Frame
 from headworks.records.sql.advice import split_advice
 from headworks.records.sql.divisions import divides
 from headworks.records.sql.lookups import LookupTables
 from headworks.records.sql.record_query import BATCH_RECORDS_MIN, RecordQuery
 from headworks.records.sql.statements import query_problem
 from headworks.records.sql.window_query import WindowQuery
-from headworks.stage.alarms.decoded_batch import DecodedBatch
 from headworks.stage.alarms.verdicts import VERDICTS, Evaluator
 from headworks.stage.assemble import transform_of
 from headworks.streams.log.record_batch import Record
@@ -176,7 +176,7 @@ class TestEachKindOfQuery:
         rule = RuleSpec("scrap", when="scrap / total > 0.05 and line > 0", until="scrap / total < 0.01")
         records = [record(scrap=20, total=100, line=line)] * 3
         singly, together = Evaluator(rule, edition=edition), Evaluator(rule, edition=edition)
-        verdicts = [VERDICTS[code] for code in together.evaluate_batch(DecodedBatch(records), b"\1" * 3).codes]
+        verdicts = [VERDICTS[code] for code in together.evaluate_batch(Frame(records), b"\1" * 3).codes]
         assert verdicts == [singly.evaluate(records[0])[1]] * 3 == [(1, 0) if expected else (0, 1)] * 3
         assert (DROPPED in singly.warning) == (DROPPED in together.warning) == (edition == 1)
 

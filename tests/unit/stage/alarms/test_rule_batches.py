@@ -9,10 +9,10 @@ import pytest
 
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.stage.record_counts import RecordCounts
+from headworks.records.frames import Frame
 from headworks.records.truncation import truncate_marker
 from headworks.records.typed_records import TYPES_HEADER
 from headworks.stage.alarms.alert_rule import AlertRule
-from headworks.stage.alarms.decoded_batch import DecodedBatch
 from headworks.stage.alarms.key_patterns import KeyPatterns
 from headworks.stage.alarms.plain_limits import Extent
 from headworks.stage.alarms.verdicts import Evaluator
@@ -136,7 +136,7 @@ def test_skipping_batches_changes_no_result(settings, monkeypatch):
     for first in range(0, 6000, 20):
         records = similar_records(random, first)
         expected = results_of(single, [[record] for record in records])
-        counts = skipping.skip(DecodedBatch(records), patterns) if skipping.can_skip else None
+        counts = skipping.skip(Frame(records), patterns) if skipping.can_skip else None
         if counts is None:
             assert results_of(skipping, [records]) == expected
         else:
@@ -172,7 +172,7 @@ def test_values_with_a_nan_have_no_range():
 def test_a_truncation_is_not_skipped():
     rule = AlertRule(RuleSpec("rule", when="c > 90", key="pump"), "readings")
     rule.apply("readings", 0, [Record(b"pump", b'{"c": 95}')])
-    assert rule.skip(DecodedBatch([truncate_marker(["id"], 0, 1)]), KeyPatterns()) is None
+    assert rule.skip(Frame([truncate_marker(["id"], 0, 1)]), KeyPatterns()) is None
 
 
 def test_healthy_batches_need_one_query(monkeypatch):
@@ -181,7 +181,7 @@ def test_healthy_batches_need_one_query(monkeypatch):
     rule = AlertRule(RuleSpec("rule", when="c > 90 and quality = 'good'"), "readings")
     for second in range(5):
         values = [b'{"c": %d, "quality": "good"}' % (second + n) for n in range(9)]
-        assert rule.skip(DecodedBatch([Record(b"pump", value, (), second) for value in values]), KeyPatterns())
+        assert rule.skip(Frame([Record(b"pump", value, (), second) for value in values]), KeyPatterns())
     assert len(scanned) == 1
 
 
@@ -189,9 +189,9 @@ def test_a_rule_with_a_pattern_reads_only_its_part_and_still_notices_another_cas
     patterns, rule = KeyPatterns(), AlertRule(RuleSpec("rule", when="c > 90", key="pump-*"), "readings")
     rule.apply("readings", 0, [Record(b"pump-1", b'{"c": 5}')])
     keys = [b"pump-1", b"PUMP-2", *(b"valve-%d" % n for n in range(30))]
-    batch = DecodedBatch([Record(key, b'{"c": 95}' if key.startswith(b"v") else b'{"c": 5}') for key in keys])
+    batch = Frame([Record(key, b'{"c": 95}' if key.startswith(b"v") else b'{"c": 5}') for key in keys])
     assert rule.skip(batch, patterns) == RecordCounts(received=32, delivered=1, filtered=31)
     assert "only in case" in rule.warning
     assert [record.key for record in patterns.narrowed(batch, "pump-*")] == keys[:2]
     assert patterns.narrowed(batch, "valve-1") is batch, "the batch was divided before the pattern was known"
-    assert len(patterns.narrowed(DecodedBatch(batch), "valve-1")) == 1
+    assert len(patterns.narrowed(Frame(batch), "valve-1")) == 1
