@@ -12,24 +12,22 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import NamedTuple
 
 from headworks.connector_api.registry import commit_interval_s
-from headworks.errors import Error, Refused
+from headworks.errors import Refused
 from headworks.foundation.durations import span
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.signals.validity import Recovery
 from headworks.model.stage.positions import Position
-from headworks.records.event_order import QUEUED_HEADER
+from headworks.records.event_order import QUEUED_HEADER, RETAINED
 from headworks.stage.interface import Backlog, Batch
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.missed_input import MissedInput
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
-from headworks.streams.client.interface import END, START
 from headworks.streams.log.record_batch import Record
 
 MALFORMED = "hw-malformed"
@@ -37,6 +35,7 @@ DRAIN_S_MAX = 60.0  # after an outage, a source that is still at its limit is pr
 BATCH_RECORDS_MAX, BATCH_BYTES_MAX = 1000, 1 << 20  # such a batch is committed at once
 OUTAGE_S_MIN = 20.0
 MARKED_OUTAGE_S_MIN = 5.0  # a shorter pause may be a slow commit
+UNKNOWN_OUTAGE_S = 7 * 86_400.0  # presumed if the previous run has left no usable time
 BURST_S, BURST_RECORDS_MIN = 1.0, 2  # after an outage, so many records were queued
 _TIME_NOTE = re.compile(r"at=([0-9]{1,15})")
 _new_record = partial(tuple.__new__, Record)  # twice as fast as `Record(…)`
@@ -80,7 +79,7 @@ class LiveSource:
         has_device_time |= bool(re.search(r"\bas\s+\W?time\b", route.spec.sql, re.IGNORECASE))
         self.has_device_time = has_device_time
         self.connection = Connection()  # subclasses replace it, with a time before its first record
-        self._queue = DrainedQueue(route) if self.has_sender_queue and not has_device_time else None
+        self._queue = DrainedQueue() if self.has_sender_queue and not has_device_time else None
 
     @property
     def time_warning(self) -> str:
@@ -116,6 +115,15 @@ class LiveSource:
         """The sender has kept nothing from the outage that has just ended."""
         if self._queue:
             self._queue.skip_outage()
+
+    def note_outage(self, since_s: float) -> None:
+        """The connection has failed. It last worked at this monotonic time."""
+        if self._queue:
+            self._queue.backdate_outage(since_s)
+
+    def note_time(self) -> None:
+        """Put the current time into the note. A subclass with a note of its own also sets `previous_run_at`."""
+        self.note = f"at={time.time_ns() // 1_000_000}"
 
     def sender_blocked_at(self) -> float:
         """The monotonic time from which the sender is presumed to wait for `confirm`."""
@@ -158,7 +166,7 @@ class LiveSource:
         while (due_at := self._batch_due_at()) > (now := time.monotonic()):
             records = self.receive(max(0.0, min(deadline, due_at) - now))
             if self._queue:
-                self._queue.observe(len(records), wait_s)
+                self._queue.observe(records, wait_s, self.previous_run_at)
                 is_limited = len(self._held) + len(records) >= BATCH_RECORDS_MAX or self.sender_blocked_at() <= now
                 records = self._queue.marked(records, is_limited=is_limited)
             if records and not self._held:
@@ -170,8 +178,8 @@ class LiveSource:
                 return []
         on_time = 0 <= now - self._commit_at < self.interval_s / 10  # keeps a poller of the same period in step
         self._commit_at = (self._commit_at if on_time else now) + self.interval_s
-        if self.notes_time:
-            self.note = f"at={time.time_ns() // 1_000_000}"
+        if self.notes_time and not (self._queue and self._queue.is_draining):  # the rest of a queue is older
+            self.note_time()
         batch, self._held, self._held_bytes = self._held, [], 0
         return batch
 
@@ -214,32 +222,49 @@ class LiveSource:
 class DrainedQueue:
     """Detects messages that a sender has queued during an outage, and that all get the time at which it ends.
 
-    An outage is a pause in receiving. Before the first read, it began with the newest record of the target.
+    An outage is a pause in receiving. Before the first read, it began with the last batch of the previous run.
+    Retained messages have not been queued.
     """
 
-    def __init__(self, route: Route) -> None:
-        self._route, self.notices = route, Notices()
+    def __init__(self) -> None:
+        self.notices = Notices()
         self._received_at: float | None = None
         self._outage_s, self._burst_until, self._count = 0.0, 0.0, 0
         self._header = (QUEUED_HEADER, b"0")
         self._marked_until = self._drained_by = 0.0
 
-    def observe(self, count: int, wait_s: float) -> None:
-        """Account for a read that has returned `count` records, after waiting up to `wait_s`."""
-        now = time.monotonic()
-        pause_s = self._target_age_s() if self._received_at is None else now - self._received_at - wait_s
-        self._received_at = now = time.monotonic()
+    @property
+    def is_draining(self) -> bool:
+        """Whether the sender may have more messages from the outage."""
+        return time.monotonic() < self._marked_until
+
+    def observe(self, records: Sequence[Record], wait_s: float, previous_run_at: float) -> None:
+        """Account for a read that has waited up to `wait_s`. An outage of unknown length causes no warning."""
+        now, is_known = time.monotonic(), True
+        if self._received_at is not None:
+            pause_s = now - self._received_at - wait_s
+        else:
+            is_known = 0 < previous_run_at <= time.time()
+            pause_s = time.time() - previous_run_at if is_known else UNKNOWN_OUTAGE_S
+        self._received_at = now
         if pause_s >= MARKED_OUTAGE_S_MIN:
             self._header = (QUEUED_HEADER, b"%d" % (pause_s * 1000))
             self._marked_until = now + BURST_S
             self._drained_by = now + min(pause_s, DRAIN_S_MAX)
-        if pause_s >= OUTAGE_S_MIN:
+        if pause_s >= OUTAGE_S_MIN and is_known:
             self._outage_s, self._burst_until, self._count = pause_s, now + BURST_S, 0
-        self._count += count
-        if now < self._burst_until and self._count >= BURST_RECORDS_MIN:
+        if now >= self._burst_until:
+            return
+        self._count += sum(RETAINED not in record.headers for record in records)
+        if self._count >= BURST_RECORDS_MIN:
             self._burst_until = 0.0
             text = f"messages that were queued for up to {span(self._outage_s)} have their arrival time"
             self.notices.add("backlog", f"{text}, which distorts windows; declare the device's `time` in `fields`")
+
+    def backdate_outage(self, since_s: float) -> None:
+        """The reads after this monotonic time have waited on a dead connection."""
+        if self._received_at is not None:
+            self._received_at = min(self._received_at, since_s)
 
     def skip_outage(self) -> None:
         """The next records are current."""
@@ -247,27 +272,14 @@ class DrainedQueue:
 
     def marked(self, records: list[Record], *, is_limited: bool) -> list[Record]:
         """Add `QUEUED_HEADER` to the burst that ends an outage. It lasts while the sender has more than fits."""
-        now = time.monotonic()
-        if now >= self._marked_until:
+        if not self.is_draining:
             return records
         if is_limited:
-            self._marked_until = min(now + BURST_S, self._drained_by)
-        return [record._replace(headers=(*record.headers, self._header)) for record in records]
-
-    def _target_age_s(self) -> float:
-        """The last offset may be a transaction marker."""
-        name = self._route.target.name
-        with suppress(Error, KeyError), self._route.client(self._route.target) as client:
-            partitions = [(name, partition.number) for partition in client.topics([name])[name].partitions]
-            starts, ends = client.offsets(partitions, START), client.offsets(partitions, END)
-            positions = {at: max(starts[at], ends[at] - 2) for at in partitions if ends[at] > starts[at]}
-            times_ms = (
-                [record.timestamp_ms for batch in client.fetch(positions) for record in batch.records]
-                if positions
-                else []
-            )
-            return time.time() - max(times_ms) / 1000 if times_ms else 0.0
-        return 0.0
+            self._marked_until = min(time.monotonic() + BURST_S, self._drained_by)
+        return [
+            record if RETAINED in record.headers else record._replace(headers=(*record.headers, self._header))
+            for record in records
+        ]
 
 
 def _reject_malformed(record: Record) -> Record:

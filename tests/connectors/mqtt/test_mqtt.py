@@ -14,11 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from headworks.connectors.mqtt.runtime.connection import PAYLOAD_BYTES_MAX
+from headworks.connectors.mqtt.runtime.connection import PAYLOAD_BYTES_MAX, MqttConnection
 from headworks.errors import Unavailable
 from headworks.model.stage.home import StageHome
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import StageSpec
+from headworks.records.event_order import queued_ms
 from headworks.stage import live_source
 from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect
@@ -512,19 +513,62 @@ def test_the_target_obeys_the_limits_of_the_broker(tmp_path: Path, publish: Star
         assert ("supports only QoS 0" in delivery.warning) == (config == "max_qos 0")
 
 
-@pytest.mark.parametrize("age_s", [600, -600])
-def test_a_backlog_with_arrival_times_is_reported(
-    broker: Running,
-    hub: Mosquitto,
-    topic: str,
-    start: Start,
-    monkeypatch: pytest.MonkeyPatch,
-    age_s: int,
-) -> None:
+@pytest.fixture
+def stopped_ago(hub: Mosquitto, start: Start, monkeypatch: pytest.MonkeyPatch) -> Callable[[int], None]:
+    """Runs the stage for one message, with a wall clock that is slow by so many seconds."""
     monkeypatch.setattr(live_source, "BURST_S", 600.0)
-    start(f"{hub.url}/plant/#")._close()
-    with connect(broker.address) as client:
-        client.producer().append(topic, [Record(None, b"0", (), round(time.time() - age_s) * 1000)])
+
+    def run(age_s: int) -> None:
+        time_ns = time.time_ns
+        with monkeypatch.context() as patch:
+            patch.setattr(time, "time_ns", lambda: time_ns() - age_s * 10**9)
+            delivery = start(f"{hub.url}/plant/#")
+            hub.publish("plant/a", [0])
+            deliver(delivery, 1)._close()
+
+    return run
+
+
+@pytest.mark.parametrize("age_s", [600, -600])
+def test_a_backlog_is_marked_although_the_topic_has_newer_records_of_others(
+    broker: Running, hub: Mosquitto, topic: str, start: Start, *, stopped_ago: Callable[[int], None], age_s: int
+) -> None:
+    stopped_ago(age_s)
     hub.publish("plant/a", range(5))
+    with connect(broker.address) as client:
+        client.producer().append(topic, [Record(None, b"0", (), round(time.time() * 1000))])
     delivery = deliver(start(f"{hub.url}/plant/#"), 5)
     assert ("were queued for up to" in delivery.warning, bool(delivery.warning)) == (age_s > 0, age_s > 0)
+    delivery._close()
+    hub.publish("plant/a", [5])  # like the rest of a queue that was not drained
+    deliver(start(f"{hub.url}/plant/#"), 1)
+    outages_s = [queued_ms(record) / 1000 for _, record in consume(broker.address, topic)[2:]]
+    expected_s = age_s if age_s > 0 else live_source.UNKNOWN_OUTAGE_S
+    assert len(outages_s) == 6 and all(expected_s <= outage_s < expected_s + 500 for outage_s in outages_s)
+
+
+def test_an_outage_begins_when_the_broker_was_last_heard(
+    broker: Running, hub: Mosquitto, topic: str, start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def time_out(connection: MqttConnection, _: float) -> list[Record]:
+        connection._client.heard_at -= 60
+        raise Unavailable("keepalive timeout")
+
+    monkeypatch.setattr(live_source, "BURST_S", 600.0)
+    delivery = start(f"{hub.url}/plant/#")
+    with monkeypatch.context() as patch, pytest.raises(Unavailable):
+        patch.setattr(MqttConnection, "receive", time_out)
+        delivery._step()
+    hub.publish("plant/a", [1])
+    deliver(delivery, 1)
+    assert [queued_ms(record) > 50_000 for _, record in consume(broker.address, topic)] == [True]
+
+
+def test_retained_messages_are_no_backlog(
+    broker: Running, hub: Mosquitto, topic: str, start: Start, stopped_ago: Callable[[int], None]
+) -> None:
+    stopped_ago(600)
+    for name in "ab":
+        hub.publish(f"yard/{name}", [1], retain=True)
+    assert not deliver(start(f"{hub.url}/plant/#?also=yard/+"), 2).warning
+    assert not any(queued_ms(record) for _, record in consume(broker.address, topic))

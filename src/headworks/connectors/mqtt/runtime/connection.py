@@ -13,6 +13,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
+from math import inf
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -59,12 +60,14 @@ class BatchingClient(Client):
 
     stream: PacketStream
     on_ping_response: Callable[[], None]
+    heard_at = inf  # when the broker last sent anything
     _is_disconnected = False
 
     def read_messages(self) -> list[Message] | None:
         """Read from the socket once; None if nothing has arrived. Call `handle_control` afterwards."""
         try:
             chunk = super()._sock_recv(READ_BYTES)
+            self.heard_at = time.monotonic()
         except BlockingIOError:
             return None
         except OSError:
@@ -136,6 +139,11 @@ class MqttConnection:
         self.window = InflightWindow()
         self._cause = "the connection was closed"
         self._hint = "check the port and TLS settings; for an older broker, add the option `version=3.1.1`"
+
+    @property
+    def heard_at(self) -> float:
+        """The monotonic time at which the connection last worked. A cut link is noticed up to a minute later."""
+        return self._client.heard_at
 
     def connect(self) -> bool:
         """Return whether the broker has resumed a session."""

@@ -1,7 +1,7 @@
 """An MQTT subscription as a source. Messages are acknowledged only after the topic has stored them.
 
 The session's client id and filters are stored with the position, so they follow a stage that is renamed or fails over.
-The home has a copy for a target that is new or was deleted.
+The home has a copy for a target that is new or was deleted. Only the position also has the time of the last batch.
 Read next: `connection.py`.
 """
 
@@ -48,7 +48,7 @@ log = logging.getLogger("headworks")
 class MqttSource(LiveSource):
     """See `LiveSource`. The key of a record is the MQTT topic."""
 
-    has_sender_queue = True
+    has_sender_queue = notes_time = True
 
     def __init__(self, route: Route) -> None:
         super().__init__(route)
@@ -57,6 +57,7 @@ class MqttSource(LiveSource):
         self._filters = filters_in(route.source.resource, self._extra_filters)
         self._connection: MqttConnection | None = None
         self._session: dict[str, str] = {}
+        self._session_note = self._noted_ms = ""
         self._linger_until = self._busy_until = self._confirmed_at = 0.0
         self._recent = deque[int](maxlen=RECENT_MAX)
         self._has_subscribed = False
@@ -88,6 +89,8 @@ class MqttSource(LiveSource):
         if self._connection is None or client_id != self._session["client"]:
             self.close()
             self._session = stored if client_id == previous else {}
+            self._noted_ms = self._session.pop("at", "")
+            self.previous_run_at = int(self._noted_ms) / 1000 if self._noted_ms.isdecimal() else 0.0
             self._store(client=client_id, machine=machine)
         return super().resume(known)
 
@@ -103,6 +106,8 @@ class MqttSource(LiveSource):
                 self._connection.saturation.waited(linger_s)
             records = self._connection.receive(wait_s)
         except Error:
+            if self._connection is not None:
+                self.note_outage(self._connection.heard_at)
             self.close()
             raise
         if self._connection.qos_0_topic:
@@ -171,6 +176,7 @@ class MqttSource(LiveSource):
         is_resumed = connection.connect()
         if not is_resumed:
             self.note_empty_queue()
+            self.note_time()
         if previous and not is_resumed and self._qos:
             self._report(f"the broker of {self._address.shown} has lost the session; messages may be missing")
         qos = self._qos
@@ -195,8 +201,16 @@ class MqttSource(LiveSource):
 
     def _store(self, **fields: str) -> None:
         self._session |= fields
-        self.note = urlencode({name: value for name, value in self._session.items() if value})
-        memory.remember(memory.SESSION, self.note)
+        self._session_note = urlencode({name: value for name, value in self._session.items() if value})
+        memory.remember(memory.SESSION, self._session_note)
+        self._update_note()
+
+    def note_time(self) -> None:
+        self._noted_ms = str(time.time_ns() // 1_000_000)
+        self._update_note()
+
+    def _update_note(self) -> None:
+        self.note = f"{self._session_note}&at={self._noted_ms}" if self._noted_ms else self._session_note
 
     def confirm(self) -> None:
         now = time.monotonic()
