@@ -33,6 +33,7 @@ from headworks.history.reports.readings import StoredDays
 from headworks.model.history.reports import ReportSpec
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.signals.spans import CollectingSources
+from headworks.records.event_order import RETAINED
 from headworks.signals.collection_log import CollectionLog, CollectionRecorder
 from headworks.signals.collection_topics import TopicGraph
 from headworks.signals.labels import TopicLabels
@@ -54,7 +55,8 @@ def key_of(plant, key):
 
 
 def record_of(plant, stored):
-    return Record(key_of(plant, stored.key).encode(), json.dumps(stored.fields).encode(), (), epoch_ms(stored.time_s))
+    key, headers = key_of(plant, stored.key).encode(), (RETAINED,) if stored.is_retained else ()
+    return Record(key, json.dumps(stored.fields).encode(), headers, epoch_ms(stored.time_s))
 
 
 def declares_interval(plant):

@@ -17,6 +17,7 @@ from headworks.history.reports.periods import Calendar
 from headworks.history.reports.readings import StoredDays
 from headworks.model.cluster.origin import NODE_HEADER
 from headworks.model.stage.positions import Position
+from headworks.records.event_order import RETAINED
 from headworks.signals.labels import TopicLabels
 from headworks.stage.transforms.fields import Interpreter
 from headworks.streams.client.topic_lookup import id_of
@@ -163,6 +164,33 @@ def test_a_repeated_event_is_noted(history):
     (value, _, notes), second = cells(history, measure("sum"), (0, 2))
     assert value == 3400 and notes.startswith("repeated reading 2 times from ") and second == (3, 1, "")
     assert "--deduplicate" in result_of(history, measure("sum")).warnings[-1]
+
+
+def write_retained(history, hour, key="a", **fields):
+    record = Record(key.encode(), json.dumps(fields).encode(), (RETAINED,), START_MS + hour * HOUR)
+    history.stage.write([record], {0: Position(0, id_of(history.cluster, history.topic)[0])})
+    history.stage.flush()
+
+
+@pytest.mark.parametrize(("kind", "value"), [("last", 90), ("min", 90), ("integral", 2160), ("increase", 0)])
+def test_a_retained_message_neither_replaces_nor_ends_a_reading(history, kind, value):
+    history.archive(reading(0, v=90))
+    write_retained(history, 6, v=10)
+    assert [cell[:2] for cell in cells(history, measure(kind), (0, 2))] == [(value, 1)] * 2
+    assert cells(history, measure(kind), (3, 4))[0][:2] == (value, 1)
+
+
+def test_a_retained_message_revives_no_value(history):
+    history.archive(reading(0, v=90), reading(1, v=0, quality="bad"))
+    write_retained(history, 6, v=10)
+    assert cells(history, measure("last"), (3, 4)) == [(None, 0, "")]
+
+
+def test_a_device_with_only_a_retained_message_is_missing(history):
+    write_retained(history, 6, v=10)
+    write_retained(history, 6, "b", battery=3)
+    assert cells(history, measure("last"), (0, 2)) == [(None, 0, "")] * 2
+    assert cells(history, measure("last"), (3, 4)) == [(None, 0, "")]
 
 
 def test_queued_events_share_their_time_without_being_copies(history):

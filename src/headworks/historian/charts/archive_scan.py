@@ -23,7 +23,7 @@ from headworks.historian.charts.extraction import MISSING, Extract, Points, colu
 from headworks.historian.charts.request import RECORD_TIME, Selection
 from headworks.historian.charts.topic_scan import GROUP_RECORDS, SAMPLES, decode_document
 from headworks.history.files.external_sort import regrouped
-from headworks.history.files.invalid_rows import has_invalid, has_quality, is_void, trace_columns
+from headworks.history.files.invalid_rows import has_invalid, has_quality, is_retained, is_void, trace_columns
 from headworks.history.files.row_groups import opened, row_groups, within
 from headworks.history.files.storage import StoredFile
 from headworks.history.snapshot import ArchiveSnapshot
@@ -103,6 +103,10 @@ class ArchiveScanner:
         return rows.filter(pc.is_in(rows["key"], pa.array(keys, pa.string())))
 
     def _extract(self, rows: pa.Table) -> Iterator[Extract]:
+        if pc.any(retained := is_retained(rows)).as_py():
+            rows = rows.filter(pc.invert(retained))
+        if not len(rows):
+            return
         rows = rows.combine_chunks()
         ends = self._ends(rows)
         qualities = pc.if_else(is_void(rows, self._null_marking_keys), "bad", pa.scalar(None, pa.string()))

@@ -18,6 +18,7 @@ from headworks.historian.charts.request import RECORD_TIME, Selection
 from headworks.history.topic_chunks import Chunk, IsMissing, OffsetRanges, chunks_in
 from headworks.model.signals.validity import declared_quality, voids_values
 from headworks.records.doubtful_readings import has_doubt, inherited_quality
+from headworks.records.event_order import RETAINED
 from headworks.records.record_fields import record_filter, redacted_record
 from headworks.records.typed_records import decode_fields
 from headworks.streams.client.interface import KafkaClient
@@ -83,6 +84,10 @@ class TopicScanner:
         return extracts
 
     def _extract(self, records: Sequence[Fields], selection: Selection) -> Extract:
+        """A retained MQTT message has no point, because its age is unknown."""
+        samples = [value for value in map(_value, records[-SAMPLES:]) if value and len(value) <= SAMPLE_BYTES_MAX]
+        if any(RETAINED in headers for headers in set(map(_headers, records))):
+            records = [record for record in records if RETAINED not in _headers(record)]
         values = list(map(_value, records))
         try:
             documents = list(map(_decode, values))
@@ -96,7 +101,6 @@ class TopicScanner:
                 return self._void(records, documents, values)
             return column_at(documents, path.partition(".")[2])
 
-        samples = [value for value in values[-SAMPLES:] if value and len(value) <= SAMPLE_BYTES_MAX]
         texts = tuple(sample.decode(errors="replace") for sample in samples)
         return extract(column, selection, self._zone)._replace(samples=texts)
 

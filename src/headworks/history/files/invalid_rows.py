@@ -24,6 +24,7 @@ from headworks.model.signals.validity import (
     quality_named,
     voids_values,
 )
+from headworks.records.event_order import RETAINED
 
 
 def trace_columns(schema: pa.Schema, fields: Collection[str]) -> set[str]:
@@ -64,6 +65,11 @@ def has_invalid(rows: pa.Table, fields: Collection[str]) -> pa.Array:
         marked = headers.filter(pc.match_substring(headers, INVALID_HEADER)).unique().to_pylist()
         masks.append(_is_one_of(headers, [text for text in marked if not _invalid_in(text).isdisjoint(fields)]))
     return reduce(pc.or_, masks, pa.repeat(False, len(rows)))
+
+
+def is_retained(rows: pa.Table) -> pa.Array:
+    """Whether each row is a retained MQTT message. Its age is unknown, so it neither is a reading nor ends one."""
+    return has_header(rows, RETAINED[0])
 
 
 def has_header(rows: pa.Table, name: str, value: str | None = None) -> pa.Array:

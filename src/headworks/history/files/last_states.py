@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 
 from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.external_sort import regrouped
+from headworks.history.files.invalid_rows import is_retained
 from headworks.history.files.parquet_columns import united_schema, with_columns
 from headworks.history.files.row_groups import row_groups, within
 from headworks.history.files.series_keys import series_keys
@@ -56,7 +57,8 @@ def update_last_states(
         groups = (within(rows.filter(rows["key"].is_valid()), remembered) for _, rows in row_groups(storage, file))
         for rows in regrouped(groups, BATCH_BYTES):
             on_progress()
-            kept = _last_rows(_with(kept, rows))
+            if len(readings := rows.filter(pc.invert(is_retained(rows)))):
+                kept = _last_rows(_with(kept, readings))
     contents = list[bytes]()
     for rows in kept:
         pq.write_table(rows, file := pa.BufferOutputStream(), compression="zstd")

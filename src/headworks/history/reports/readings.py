@@ -24,7 +24,14 @@ from headworks.history.database import CHUNK_BYTES, RowDatabase, expression, ide
 from headworks.history.files.day_files import ORDER, day_numbers
 from headworks.history.files.external_sort import FAN_IN, merged_runs, regrouped, sorted_tables
 from headworks.history.files.file_names import DAY_MS
-from headworks.history.files.invalid_rows import has_header, has_invalid, has_quality, is_void, trace_columns
+from headworks.history.files.invalid_rows import (
+    has_header,
+    has_invalid,
+    has_quality,
+    is_retained,
+    is_void,
+    trace_columns,
+)
 from headworks.history.files.row_groups import ANY_KEY, row_groups, within
 from headworks.history.files.series_keys import origins, series_keys
 from headworks.history.files.storage import StoredFile
@@ -35,7 +42,7 @@ from headworks.model.signals.validity import QUALITY
 from headworks.records.event_order import QUEUED_HEADER
 
 LABELS = "labels"  # the column with a JSON array of the label fields; those of the measures are numbered
-UNCERTAIN, QUEUED = "uncertain", "queued"
+UNCERTAIN, QUEUED, RETAINED = "uncertain", "queued", "retained"
 _ORIGIN, _BAD, _VOID = "headworks.origin", "headworks.bad", "headworks.void"
 _VOLATILE = re.compile(r"now|today|ago|random|uuid(v[47])?|(gen_random|current|get_current|transaction)_.*")
 
@@ -194,6 +201,7 @@ class Readings:
                 columns[_ORIGIN] = origins(rows)
             values = self._evaluated(pa.table(columns)).append_column(UNCERTAIN, has_quality(rows, "uncertain"))
             values = values.append_column(QUEUED, has_header(rows, QUEUED_HEADER))
+            values = values.append_column(RETAINED, is_retained(rows))
             values = values.add_column(0, "time", rows["time"].cast(pa.int64()))
             yield values.add_column(0, "key", series_keys(rows, per_node=self.per_node))
 

@@ -20,7 +20,7 @@ from headworks.model.history.reports import ReportSpec
 from headworks.signals.timelines import MEMORY_MS
 
 CONTEXT_MS = MEMORY_MS + LOOKBACK_MS + 2 * DAY_MS  # beyond a range, in which a reading can affect it
-_QUALITY, _VALUE = ":quality", ":value"  # no label has such a name
+_QUALITY, _VALUE, _RETAINED = ":quality", ":value", ":retained"  # no label has such a name
 _RunsByKey = dict[str, list[Run]]
 
 
@@ -78,6 +78,8 @@ class Scan:
         return [*(earlier for earlier in runs if not self._state_set_by(earlier) <= state), run]
 
     def _state_set_by(self, run: Run) -> set[str]:
+        if run.doubt == "retained":
+            return {_RETAINED}
         state = set(self._ledger.grouping.field_labels(run.labels))
         if run.first is not None:
             state.update([_QUALITY, _VALUE] if is_good(run) else [_QUALITY])

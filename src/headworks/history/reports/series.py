@@ -2,6 +2,7 @@
 
 The key's `Timeline` decides for how long a value is valid. Other time is missing while the key is expected: always if
 it is listed, and otherwise from the period of its first reading until `MEMORY_MS` after its last good one.
+A retained message has no value, but makes its key expected for as long.
 """
 
 from __future__ import annotations
@@ -64,8 +65,12 @@ class Series:
 
     def add(self, run: Run) -> None:
         """Book the time since the previous run, and the run."""
-        if run.first_ms > self._resumed_ms:  # a late record may outlast newer ones
+        if run.first_ms <= self._resumed_ms:  # a late record may outlast newer ones
+            return
+        if run.doubt != "retained" or run.first_ms >= self._expected_until_ms:  # it must not end a value
             self._add(run)
+        if run.doubt == "retained":
+            self._expected_until_ms = max(self._expected_until_ms, run.last_ms + MEMORY_MS)
 
     def _add(self, run: Run) -> None:
         slot = self._grid.slot_at(run.first_ms)

@@ -27,6 +27,7 @@ from headworks.history.reports.periods import MINUTE_MS
 from headworks.history.reports.readings import (
     LABELS,
     QUEUED,
+    RETAINED,
     UNCERTAIN,
     KeyFilter,
     Readings,
@@ -41,7 +42,8 @@ from headworks.signals.timelines import MEMORY_MS, Timeline, Timelines
 CACHED_RUNS_MAX = 250_000  # of one day
 REREAD_DAYS_MAX = 4
 _AGGREGATES: dict[MeasureKind, str] = {"min": "min", "max": "max", "increase": "max"}  # the others are sums
-Doubt = Literal["", "uncertain", "repeated", "foreign"]  # the last is a bad record without the measure's fields
+# `foreign` is a bad record without the measure's fields. A `retained` message only shows that the key has them.
+Doubt = Literal["", "uncertain", "repeated", "foreign", "retained"]
 
 
 class Run(NamedTuple):
@@ -145,7 +147,7 @@ class Summaries:
         times, values = rows["time"], rows[str(measure)]
         bounds = [pc.greater_equal(times, run.first_ms), pc.less_equal(times, run.last_ms)]
         bounds += [pc.greater_equal(values, run.first), pc.less_equal(values, run.last)]
-        rows = rows.filter(reduce(pc.and_, bounds))
+        rows = rows.filter(pc.and_not(reduce(pc.and_, bounds), rows[RETAINED]))
         return sorted({*map(Reading, rows["time"].to_pylist(), rows[str(measure)].to_pylist())})
 
     def _read_key(self, day: int, key: str) -> pa.Table:
@@ -186,7 +188,7 @@ def _dividers(day: range, edges: Sequence[int], measure: MeasureSpec, timeline: 
 def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], slots: pa.Array, dividers: _DividersOf) -> Summary:
     keys, times = rows["key"].combine_chunks(), rows["time"].combine_chunks()
     common = {"key": keys, "time": times, "key_number": _numbered(_changes(keys)), "slot": slots}
-    common |= {name: rows[name].combine_chunks() for name in (UNCERTAIN, QUEUED)}
+    common |= {name: rows[name].combine_chunks() for name in (UNCERTAIN, QUEUED, RETAINED)}
     if LABELS in rows.column_names:
         common[LABELS] = rows[LABELS].combine_chunks()
     instants = pc.or_(_changes(common["key_number"]), _changes(times))
@@ -205,11 +207,16 @@ def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], slots: pa.Array,
 
 
 def _informative(readings: pa.Table) -> dict[str, pa.Array]:
-    """The columns of the rows that have a value or new labels."""
+    """The columns of the rows that have a value or new labels. The value of a retained message becomes NaN."""
+    if pc.any(readings[RETAINED]).as_py():
+        has_fields = pc.and_not(readings["value"].is_valid(), readings["foreign"])
+        readings = readings.filter(pc.or_(has_fields, pc.invert(readings[RETAINED])))
+        values = pc.if_else(readings[RETAINED], math.nan, readings["value"])
+        readings = readings.drop_columns("value").append_column("value", values)
     if readings["value"].null_count:
         is_kept = readings["value"].combine_chunks().is_valid()
         if LABELS in readings.column_names:
-            changes = (_changes(readings[name].combine_chunks()) for name in ("key_number", LABELS))
+            changes = (_changes(readings[name].combine_chunks()) for name in ("key_number", LABELS, RETAINED))
             is_kept = reduce(pc.or_, changes, is_kept)
         readings = readings.filter(is_kept)
     return {name: readings[name].combine_chunks() for name in readings.column_names}
@@ -261,6 +268,7 @@ def _doubts(columns: dict[str, pa.Array], before: pa.Array, elapsed_ms: pa.Array
     """
     values = columns["value"]
     doubts = pc.if_else(columns["foreign"], pa.scalar(3, pa.int8()), columns[UNCERTAIN].cast(pa.int8()))
+    doubts = pc.if_else(columns[RETAINED], pa.scalar(4, pa.int8()), doubts)
     if not measure.counts_events:
         return doubts
     is_repeated = pc.and_not(pc.equal(elapsed_ms, 0), pc.or_(_changes(columns["key_number"]), columns[QUEUED]))
