@@ -286,6 +286,7 @@ def test_periods_follow_the_local_clock(per, day, lengths):
         ({"per": "shift"}, {"last": "month"}, "2026-03-01 06:00", "2026-04-01 06:00"),
         ({"per": "shift"}, {"last": "shift"}, "2026-03-31 22:00", "2026-04-01 06:00"),
         ({"per": "shift"}, {"start": "10m"}, "2026-04-01 06:00", "2026-04-01 14:00"),
+        ({"per": "shift"}, {"start": "2h"}, "2026-03-31 22:00", "2026-04-01 14:00"),
         (
             {"per": "month", "day_starts_minute": 360},
             {"start": "2026-03-01", "until": "2026-04-01"},

@@ -64,7 +64,8 @@ def requested_span(request: ReportRequest, report: ReportSpec, calendar: Calenda
 def period_starts(per: str, span: range, calendar: Calendar) -> list[int]:
     """A range grows to whole periods, except that a shift belongs to the day on which it begins."""
     starts = calendar.starts(per, span)
-    return starts[1:] if per == SHIFT and starts[0] < span.start and len(starts) > 2 else starts
+    begins_day = span.start == calendar.instant(calendar.local(span.start).date(), calendar.day_starts_minute)
+    return starts[1:] if per == SHIFT and begins_day and starts[0] < span.start and len(starts) > 2 else starts
 
 
 def _check_period(per: str, calendar: Calendar) -> None:
