@@ -96,7 +96,7 @@ def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
         rule = AlertRule(spec.rule, route.source.name, edition=spec.edition, late_s=spec.late_s)
         return RuleDelivery(title, ends, rule, route)
     store = StateStore("sql")
-    transform = transform_of(spec, route.home, route.stopping, target_types(route), store=store)
+    transform = transform_of(spec, route.home, route.stopping, target_types(route), store=store, remembers=True)
     if is_stateful:
         return StatefulDelivery(title, ends, transform, route=route, store=store)
     if spec.raw:
@@ -144,9 +144,11 @@ def transform_of(
     store: StateStore | None = None,
     clients: Callable[[Address], KafkaClient] | None = None,
     lookup_rows: Mapping[str, Sequence[LookupRow]] | None = None,
+    remembers: bool = False,
 ) -> Transform:
     """Create a stage's transform. `types` are the field types that its target requires, `env` is for a program, and
-    `clients` for lookups in topics. `lookup_rows` replaces the sources of lookups.
+    `clients` for lookups in topics. `lookup_rows` replaces the sources of lookups. Only the transform of a running
+    stage `remembers` facts in the home.
     """
     transform: Transform = Program(stage.program, env, stopping) if stage.program else Unchanged()
     if stage.plugin:
@@ -170,7 +172,7 @@ def transform_of(
     if stage.fields and not SOURCES[parse_address(stage.source).kind].check_fields:
         from headworks.stage.transforms.fields import Interpreted
 
-        return Interpreted(dict(stage.fields), stage_zone(os.environ), transform)
+        return Interpreted(dict(stage.fields), stage_zone(os.environ), transform, stage.source if remembers else "")
     return transform
 
 

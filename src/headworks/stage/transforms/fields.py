@@ -20,8 +20,9 @@ from urllib.parse import parse_qsl
 import msgspec
 from msgspec import UNSET
 
+from headworks.connector_api.claims import digest
 from headworks.connector_api.fields import ARRIVAL, FIELDS_MAX, FieldRule, parse_rule
-from headworks.errors import Refused
+from headworks.errors import Error, Refused
 from headworks.model.records.field_types import FLOAT64, FieldType
 from headworks.model.records.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.model.signals.device_readings import KEY_BYTES_MAX
@@ -36,6 +37,7 @@ from headworks.records.typed_records import (
     parse_types,
     types_header,
 )
+from headworks.stage import memory
 from headworks.stage.databases.column_values import EPOCH
 from headworks.stage.notices import Notices
 from headworks.stage.signals.clock_offsets import ClockOffsets
@@ -45,19 +47,23 @@ from headworks.stage.transforms.payloads import Document, documents
 from headworks.stage.transforms.transform import Result, Transform, lookups_of
 from headworks.streams.log.record_batch import Headers, Record
 
+MATCHED_FACT = "fields"  # the digests of the definitions that have matched
 _MS = timedelta(milliseconds=1)
 _new_record = partial(tuple.__new__, Record)
 _encode = msgspec.json.Encoder(decimal_format="number").encode
 
 
 class Interpreter:
-    """Not thread-safe. `fields` has the definitions by name. `missing`: the fields that no record has had so far."""
+    """Not thread-safe. `fields` has the definitions by name.
+
+    `unseen` has the fields that no record has had so far. `missing` is the same, but empty before the first record.
+    """
 
     def __init__(self, fields: Mapping[str, str], zone: tzinfo, report: Report, age_s_max: float = AGE_S_MAX) -> None:
         self._format, self._report = fields.get(FORMAT_FIELD, "json"), report
         self.rules = [parse_rule(name, text) for name, text in fields.items() if name != FORMAT_FIELD]
         self._needs_time, self.missing = "time" in fields, set[str]()
-        self._unseen = {rule.name for rule in self.rules}
+        self.unseen = {rule.name for rule in self.rules}
         if self._format == "influx" and not self._needs_time:
             self.rules.append(parse_rule("time", ""))
         self._converters = [Converter(rule, zone, report) for rule in self.rules]
@@ -94,7 +100,7 @@ class Interpreter:
             return [], [], failed
         keys, values, headers, times_ms, offsets = zip(*inputs, strict=True)
         raw = {rule.name: _read(rule, inputs, roots, payloads) for rule in self.rules}
-        self.missing = self._unseen = {name for name in self._unseen if raw[name].count(UNSET) == len(inputs)}
+        self.missing = self.unseen = {name for name in self.unseen if raw[name].count(UNSET) == len(inputs)}
         near = [near_ms] * len(inputs) if near_ms else times_ms
         named = [converter for converter in self._converters if converter not in self._wildcards]
         columns = {converter.rule.name: converter.column(raw[converter.rule.name], near) for converter in named}
@@ -234,24 +240,38 @@ class Interpreter:
 
 
 class Interpreted:
-    """A `Transform` that interprets the records for another one."""
+    """A `Transform` that interprets the records for another one.
 
-    def __init__(self, fields: Mapping[str, str], zone: tzinfo, transform: Transform) -> None:
+    Devices may send different fields, so a stage remembers which definitions have matched records of its `source`.
+    """
+
+    def __init__(self, fields: Mapping[str, str], zone: tzinfo, transform: Transform, source: str = "") -> None:
         self._notices, self._transform = Notices(), transform
         self.lookups = lookups_of(transform)
         self._interpreter = Interpreter(fields, zone, self._report)
+        settings = source, fields.get(FORMAT_FIELD, "")
+        self._digests = {name: digest(*settings, name, text) for name, text in fields.items() if name != FORMAT_FIELD}
+        self._is_remembering, self._unmatched = bool(source), set(self._digests)
+        with suppress(Error):
+            matched = memory.recall(MATCHED_FACT).split() if source else ()
+            self._unmatched = {name for name in self._digests if self._digests[name] not in matched}
 
     def _report(self, subject: str, problem: str, result: str) -> None:
         self._notices.add(subject, f"{problem}, so {result}")
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         interpreted, origins, failed = self._interpreter.apply(records)
+        if not self._unmatched <= self._interpreter.unseen:
+            self._unmatched = self._unmatched & self._interpreter.unseen
+            if self._is_remembering:
+                matched = (item for name, item in self._digests.items() if name not in self._unmatched)
+                memory.remember(MATCHED_FACT, " ".join(matched))
         result = self._transform.apply(topic, partition, interpreted)
         return result.traced_back(origins, failed, len(records))
 
     @property
     def warning(self) -> str:
-        names = ", ".join(f"`{name}`" for name in sorted(self._interpreter.missing - {"time"}))
+        names = ", ".join(f"`{name}`" for name in sorted((self._interpreter.missing & self._unmatched) - {"time"}))
         missing = names and f"no record so far has a value at the path of {names}"
         return "; ".join(
             filter(None, (str(self._notices), str(self._interpreter.clocks), missing, self._transform.warning))

@@ -18,7 +18,7 @@ from headworks.errors import Refused
 from headworks.model.records.field_types import fits
 from headworks.records.sql.window_query import WindowQuery
 from headworks.records.typed_records import declared_types, decode_fields
-from headworks.stage import notices
+from headworks.stage import memory, notices
 from headworks.stage.transforms.field_proposal import proposal
 from headworks.stage.transforms.fields import Interpreted
 from headworks.stage.transforms.transform import Sql, Unchanged
@@ -145,6 +145,21 @@ def test_failures_refer_to_the_original_records() -> None:
     assert [record.value for record in result.records] == [None, b'{"v":1.0}']
     assert sorted(result.failed) == [0, 1, 3, 5] and result.failed[0] == "the value has none of the `fields`"
     assert transform.warning == "no record so far has a value at the path of `typo`"
+
+
+def test_a_path_that_has_matched_in_an_earlier_run_is_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    def warning_of_run(payload: str, run: str = "bool", source: str = "mqtt://hub/#") -> str:
+        transform = Interpreted({"level": "float", "run": run}, ZoneInfo("UTC"), Unchanged(), source)
+        read(transform, payload)
+        return transform.warning
+
+    facts = dict[str, str]()
+    monkeypatch.setattr(memory, "recall", lambda key: facts.get(key, ""))
+    monkeypatch.setattr(memory, "remember", facts.__setitem__)
+    assert warning_of_run('{"level":1}').endswith("the path of `run`")
+    assert warning_of_run('{"run":true}') == warning_of_run('{"level":1}') == ""
+    assert warning_of_run('{"level":1}', run="int").endswith("the path of `run`")
+    assert warning_of_run('{"run":true}', source="mqtt://other/#").endswith("the path of `level`")
 
 
 def test_scalar_and_json_payloads_are_parsed() -> None:
