@@ -59,7 +59,7 @@ from headworks.stage.alarms.alarm_text import (
     render_message,
     summary_of,
 )
-from headworks.stage.alarms.current_values import CurrentValue, CurrentValues
+from headworks.stage.alarms.current_values import CurrentValue, CurrentValues, contradiction_warning
 from headworks.stage.alarms.frame_subjects import SUBJECT_PREFIX, shortened, subject_of
 from headworks.stage.alarms.key_filter import KeyFilter
 from headworks.stage.alarms.key_patterns import KeyPatterns
@@ -485,8 +485,7 @@ class AlertRule:
                 self._held_retained[key] = record, verdict
             return []
         if shortened(key) in self._times.by_key:
-            text = f"a retained message of {key_text(key[1:]) or self._topic} violates the rule"
-            self._notices.add("retained", f"{text}, but its last live reading does not; check the device")
+            self._notices.add_name("retained", key_text(key[1:]) or self._topic, contradiction_warning)
             return []
         subject.causes = tuple(self._measurements.decide(record, verdict, ())[1])
         if len(self._latest) < 2 * DETAILED_MAX:

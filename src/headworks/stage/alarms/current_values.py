@@ -21,6 +21,7 @@ from headworks.errors import NotFound
 from headworks.model.signals.current_values import PATH, KnownDevice, RuleStart
 from headworks.records.event_order import RETAINED
 from headworks.records.truncation import marker_indexes
+from headworks.stage.signals.background_source import first_few
 from headworks.stage.signals.device_time import arrival_ms_of
 from headworks.stage.signals.topic_tail import NewestRecords, batches_between, edge_offsets
 from headworks.streams.client.interface import END, START, KafkaClient
@@ -129,3 +130,11 @@ def current_values(start: RuleStart, tail: TopicTail, client: KafkaClient, topic
     is_partial = start.origin == "topic" and tail.is_truncated
     unread = tuple(sorted(start.devices.keys() - keys)) if is_partial else ()
     return CurrentValues(values, start.inherited, unread, start.unconfirmed)
+
+
+def contradiction_warning(keys: list[str]) -> str:
+    """The warning about keys whose retained message violates a rule, unlike their live reading."""
+    names = first_few(keys)
+    if len(keys) == 1:
+        return f"a retained message of {names} violates the rule, but its last live reading does not; check the device"
+    return f"retained messages of {names} violate the rule, but their last live readings do not; check the devices"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from typing import Any
 
@@ -182,6 +183,9 @@ def test_a_retained_message_never_supersedes_a_live_reading(copies: int) -> None
     assert retained("b", 7) == [] and "a retained message of b violates the rule" in rule.warning
     assert retained("c", 7) == ["c firing"]
     assert send(rule, record("c", {"level": 1}, 10)) == ["c resolved"]
+    assert send(rule, *(record(key, {"level": 1}) for key in "defgh")) == []
+    assert not any(retained(key, 7) for key in "dbefgh")
+    assert re.search(r"retained messages of b, d, e.* and \d more violate the rule", rule.warning)
 
 
 def test_a_new_rule_prefers_a_live_value_to_a_later_retained_message() -> None:
