@@ -21,6 +21,7 @@ IDLE_STATES = frozenset({"inactive", "done"})
 POLL_INTERVAL_S = 0.1
 FAILURES_MANY, FAILING_S = 3, 30.0  # give up on a service after this many consecutive failures over this long
 TOPICS_TIMEOUT_S = 30.0  # how long `hw up --wait` waits for declared topics
+SUBSCRIBING_S, RECONNECTING_S = 30.0, 10.0  # for an MQTT stage without an error, and for one whose broker may be down
 STOPPED_GRACE_S = 5.0  # an update stopped for this long counts as failed; until then, a retry may succeed
 
 
@@ -60,6 +61,7 @@ def wait_until_ready(cli: CliContext, client: Client, timeout_s: float | None = 
     if failed or stopped:
         raise click.exceptions.Exit(Exit.FAILED)
     _wait_for_topics(cli, client, min(deadline or float("inf"), time.monotonic() + TOPICS_TIMEOUT_S))
+    _wait_for_subscriptions(cli, client, deadline or float("inf"))
     cli.message(f"{cli.platform} is up: all services are ready and all on-start tasks have finished")
 
 
@@ -71,6 +73,18 @@ def _wait_for_topics(cli: CliContext, client: Client, deadline: float) -> None:
             return
         if polled_at > deadline:
             cli.message("the topics do not match their declarations yet; see `hw topic ls`", "yellow")
+            return
+        time.sleep(poll_delay_s(polled_at, POLL_INTERVAL_S))
+
+
+def _wait_for_subscriptions(cli: CliContext, client: Client, deadline: float) -> None:
+    """A stage is ready before it has subscribed, because an unavailable broker must not block its dependents."""
+    started_at = time.monotonic()
+    while errors := retry_unavailable(client, client.platform).get("unsubscribed"):
+        polled_at = time.monotonic()
+        if polled_at > min(deadline, started_at + (RECONNECTING_S if all(errors.values()) else SUBSCRIBING_S)):
+            for name, error in sorted(errors.items()):
+                cli.message(f"{short(name)} has not subscribed yet{f': {error}' if error else ''}", "yellow")
             return
         time.sleep(poll_delay_s(polled_at, POLL_INTERVAL_S))
 

@@ -745,6 +745,7 @@ class Platform(TypedDict):
     cluster: str
     topics_warning: str
     topics_pending: bool
+    unsubscribed: dict[str, str]
     damages: list[dict[str, str]]
     without_node: list[str]
     output: list[FailedOutput]

@@ -92,6 +92,7 @@ class Connector(NamedTuple):
     single_instance: str = ""  # the reason why `instances` is rejected, if it is
     guarantee: str = "exactly once"  # shown by `hw why`, and listed in docs/guarantees.md
     replayable: bool = True  # False for a `stage.live_source.LiveSource`
+    needs_subscription: bool = False  # messages are lost until the source has subscribed, so `--wait` waits for that
     commit_interval_s: float = 0.0  # of a live source, unless the target has `every`; 0 if it must not wait
     transactional: bool = True  # False for a target whose position is stored in the source topic
     more_extras: Callable[[Address], tuple[str, ...]] = lambda _: ()  # extras that only some addresses need

@@ -44,7 +44,7 @@ stages:
   denied: {{from: "mqtt://nobody:wrong-password@127.0.0.1:{port}/#", to: other}}
   sums: {{from: raw, to: sums, window: 1s, sql: select sum(n) as n from records}}
 """)
-        wait_for(lambda: "subscribed" in text_of(here, "logs", "sensors"))
+        assert list(json.loads(here.hw("status", "--json").out)["unsubscribed"]) == ["main/denied"]
         for payload in ("{broken", '{"n":7}'):
             here.hw(
                 "service", "exec", "server", "mosquitto_pub", "-r", "-q", "1", "-t", "plant/a", "-m", payload

@@ -133,6 +133,7 @@ SOURCES = tuple(
         _validate_source,
         guarantee="at least once for QoS 1 and 2, within the MQTT broker's queue limit",
         replayable=False,
+        needs_subscription=True,
         commit_interval_s=COMMIT_INTERVAL_S,
         discover="headworks.connectors.mqtt.runtime.discovery:discover",
         complete_address=_with_filter,

@@ -14,6 +14,8 @@ from typing import Any
 import msgspec
 
 import headworks
+from headworks.config.behaviour.affected import has_end
+from headworks.core.draft import instances_of
 from headworks.host.offsite_status import OffsiteSummary, offsite_summary
 from headworks.model.cluster.fault_tolerance import FaultTolerance, Redundancy, assess
 from headworks.model.cluster.merged_response import MergedResponse, with_node_suffix
@@ -73,6 +75,7 @@ class Platform(MergedResponse, frozen=True):
     cluster: str = ""  # an external Kafka cluster: `asked` (pending), `reached` or `away`
     topics_warning: str = ""  # risks to the topics in a cluster
     topics_pending: bool = False  # declared topics have yet to be created or changed
+    unsubscribed: dict[str, str] = msgspec.field(default_factory=dict)  # starting MQTT stages, with any error
     damages: list[dict[str, str]] = NONE  # corruption on disk: `text` describes the loss, `fix` the remedy
     without_node: list[str] = NONE  # instances that no node can take; `upgrades` has the reasons
     output: list[FailedOutput] = NONE  # of instances in `unmet` that do not wait for others
@@ -190,6 +193,7 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         bootstrap=bootstrap,
         cluster=context.topics.cluster,
         topics_pending=context.topics.is_pending,
+        unsubscribed=_unsubscribed(context),
         output=await _failed_output(http, context, snapshot, unmet_names(conditions)),
         upgrades=upgrades,
         pools=pool_shapes(state),
@@ -200,6 +204,20 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         stage_advice=_stage_advice(context),
         skipped=sorted(name for name, unit in spec.units.items() if unit.skip) if spec is not None else [],
     )
+
+
+def _unsubscribed(context: ApiContext) -> dict[str, str]:
+    """Until a run has reported, the device table has nothing of its stage, or the status of the previous run."""
+    state, devices, errors = context.controller.state, context.unit_data.devices, {}
+    for unit in state.spec.units.values() if state.spec is not None else ():
+        name = unit.full_name
+        if not (unit.stage and has_end(unit, "from", lambda source: source.needs_subscription)):
+            continue
+        if any(instance.up and instance.run is not None for instance in instances_of(state, name)):
+            problem, stage = devices.problem_of(name), devices.stages.get(name)
+            if problem is None or stage is None or stage.status.is_starting or stage.status.is_stopped:
+                errors[name] = problem or ""
+    return errors
 
 
 def _stage_advice(context: ApiContext) -> list[str]:
