@@ -15,6 +15,7 @@ from headworks.connector_api.lists.device_lists import UNIT_CHARS_MAX, Row, pack
 from headworks.connector_api.lists.findings import Findings
 from headworks.connector_api.lists.formats import ListFormat
 from headworks.errors import Refused
+from headworks.foundation.durations import duration
 from headworks.model.history.dashboards import DECIMALS_MAX
 from headworks.model.history.reports import (
     DAY_S,
@@ -39,6 +40,12 @@ from headworks.model.stage.specs import is_topic
 
 PERIOD_S_MIN, PERIOD_S_MAX = 60, 3660 * DAY_S
 INTERVAL_S_MIN, INTERVAL_S_MAX = 1, 7 * DAY_S
+_TIME_UNITS_BY_LABEL = {
+    **dict.fromkeys(["s", "sec", "second", "seconds"], "1s"),
+    **dict.fromkeys(["min", "minute", "minutes"], "1m"),
+    **dict.fromkeys(["h", "hour", "hours"], "1h"),
+    **dict.fromkeys(["d", "day", "days"], "1d"),
+}
 _KINDS_OF_KEY = {
     "resets": ("increase",),
     "rollover": ("increase",),
@@ -156,6 +163,8 @@ def _measure(
         declared.refuse((*path, "decimals"), f"`decimals` must be between 0 and {DECIMALS_MAX}")
     if len(settings.unit) > UNIT_CHARS_MAX or not settings.unit.isprintable():
         declared.refuse((*path, "unit"), f"a unit has up to {UNIT_CHARS_MAX} printable characters")
+    if kind == "time_in":
+        _check_time_label(declared, path, settings)
     _check_interval(declared, path, settings)
     owner_path, hold_s = (report_path, report.hold) if settings.hold is None else (path, settings.hold)
     follows_signal = hold_s is None
@@ -166,6 +175,13 @@ def _measure(
     return settings.to_spec(
         MeasureSpec, name=name, kind=kind, expression=expression, hold_s=hold_s, follows_signal=follows_signal
     )
+
+
+def _check_time_label(declared: Declared, path: KeyPath, settings: ReportMeasure) -> None:
+    time_unit = _TIME_UNITS_BY_LABEL.get(settings.unit.strip().lower())
+    if time_unit and duration(time_unit) != settings.time_unit:
+        message = f"`unit` is only a label, and does not convert the result to `{settings.unit}`"
+        declared.warn((*path, "unit"), message, f"set `time_unit: {time_unit}`")
 
 
 def _check_interval(declared: Declared, path: KeyPath, settings: ReportMeasure) -> None:
