@@ -100,7 +100,7 @@ class ArchivedTopic:
         return changer.change(edit, ChangeOrder(**{"is_confirmed": True} | order))
 
     def load(self, *rows, replace=False):
-        return self.change(Load(lambda _: [table_of(rows)], replace=replace))
+        return self.change(Load(lambda _: [[table_of(rows)]], replace=replace))
 
     def undo(self, number):
         return self.change(Undo(self.snapshot().journal, number))

@@ -18,6 +18,8 @@ from headworks.history.files.parquet_columns import TIME
 
 MEMORY_MB, COLUMN_MEMORY_MB = 160, 3  # DuckDB pins some blocks for each column
 CHUNK_BYTES, FETCHED_CELLS = 8 << 20, 500_000
+ROW_COLUMN = "headworks.row"  # identifies the stored rows of a change
+ROW = f'"{ROW_COLUMN}"'
 _OTHER_ROWS = re.compile(r'"class":"(WINDOW|SUBQUERY)"|"function_name":"un(nest|list)"', re.IGNORECASE)
 
 

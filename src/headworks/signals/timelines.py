@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from headworks.model.history.reports import MEMORY_S
 from headworks.model.signals.spans import CollectingSource, Derivation, Enrolment, Span
-from headworks.model.signals.validity import UNKNOWN, Timing
+from headworks.model.signals.validity import NON_SIGNALS, ON_CHANGE, UNKNOWN, Timing
 
 NEVER_MS = 2**62
 MEMORY_MS = MEMORY_S * 1000  # for which a value that is reported on change lasts
@@ -136,6 +136,7 @@ class _Source:
 
     def __init__(self, recorded: CollectingSource, derivation: Derivation) -> None:
         self.recorded, self.derivation = recorded, derivation
+        self.fields = frozenset(recorded.fields)
         self.spans = list[Span]()
         for span in sorted(recorded.spans, key=attrgetter("start_ms")):
             if self.spans and (span.recovery == "history" or span.start_ms <= self.spans[-1].end_ms):
@@ -166,7 +167,7 @@ class Timelines:
             for index, entry in enumerate(source.enrolments):
                 for key in filter(selects, entry.keys):
                     self._memberships[key].append((number, index))
-        self._timelines = dict[tuple[_Membership, str | None], Timeline]()
+        self._timelines = dict[tuple[_Membership, str | None, frozenset[str]], Timeline]()
 
     @property
     def keys(self) -> Iterable[str]:
@@ -179,13 +180,16 @@ class Timelines:
         marking = {number for number, source in enumerate(self._sources) if source.recorded.marks_nulls}
         return sorted(key for key, entries in self._memberships.items() if any(at in marking for at, _ in entries))
 
-    def of(self, key: str, origin: str | None = None) -> Timeline:
-        """`origin` is the edge node of a device in a `per_node` topic, or empty if it has none."""
+    def of(self, key: str, origin: str | None = None, fields: frozenset[str] = frozenset()) -> Timeline:
+        """`origin` is the edge node of a device in a `per_node` topic, or empty if it has none.
+
+        `fields`, in lower case, are those that are read. A source collects whole devices, but a load only its fields.
+        """
         entries = self._memberships.get(key, ())
         membership = tuple(entry for entry in entries if self._has_origin(self._sources[entry[0]], origin))
-        if (membership, origin) not in self._timelines:
-            self._timelines[membership, origin] = self._build(membership, origin)
-        return self._timelines[membership, origin]
+        if (membership, origin, fields) not in self._timelines:
+            self._timelines[membership, origin, fields] = self._build(membership, origin, fields)
+        return self._timelines[membership, origin, fields]
 
     def fingerprint(self, period: range) -> list[object]:
         """Equal fingerprints mean equal boundaries and timings within the period."""
@@ -205,24 +209,52 @@ class Timelines:
     def _has_origin(source: _Source, origin: str | None) -> bool:
         return origin is None or source.recorded.origin == origin
 
-    def _build(self, membership: _Membership, origin: str | None) -> Timeline:
+    def _build(self, membership: _Membership, origin: str | None, fields: frozenset[str]) -> Timeline:
         enrolled = defaultdict[_Source, list[Enrolment]](list)
         for number, index in membership:
             enrolled[self._sources[number]].append(self._sources[number].enrolments[index])
         loads = {source: entries for source, entries in enrolled.items() if source.recorded.is_load}
         live = {source: entries for source, entries in enrolled.items() if source not in loads}
-        timings = _timings(live, loads)
+        loaded = _loaded_periods(loads, fields - NON_SIGNALS)
+        timings = _timings(live, loaded)
         if not live:  # a stage may have derived this key from those of its sources
             deriving = (source for source in self._sources if source.derivation != "copied")
             live = {source: [Enrolment(0, UNKNOWN, [])] for source in deriving if self._has_origin(source, origin)}
-        return Timeline(_outages(live, [span for source in loads for span in source.spans]), timings, self._gap_edges)
+        return Timeline(_outages(live, [span for span, _ in loaded]), timings, self._gap_edges)
 
 
 def _within(times_ms: Sequence[int], period: range) -> Sequence[int]:
     return times_ms[bisect_right(times_ms, period.start) : bisect_left(times_ms, period.stop)]
 
 
-def _timings(live: dict[_Source, list[Enrolment]], loads: dict[_Source, list[Enrolment]]) -> list[tuple[int, Timing]]:
+def _loaded_periods(loads: dict[_Source, list[Enrolment]], fields: frozenset[str]) -> list[tuple[Span, Timing]]:
+    """The strictest timing of some fields, or without any, of the whole key.
+
+    That is the shortest interval. A value is held until further notice only while loads cover all the fields.
+    """
+    starting = defaultdict[int, list[tuple[int, _Source]]](list)
+    for source in (source for source in loads if not fields or fields & source.fields):
+        for span in source.spans:
+            starting[span.start_ms].append((span.end_ms, source))
+    edges_ms = sorted({*starting, *(end_ms for entries in starting.values() for end_ms, _ in entries)})
+    periods, active = list[tuple[Span, Timing]](), list[tuple[int, _Source]]()
+    for start_ms, end_ms in pairwise(edges_ms):
+        active = [entry for entry in (*active, *starting.get(start_ms, ())) if entry[0] > start_ms]
+        timings = (loads[source][-1].timing or UNKNOWN for _, source in active)
+        if sampled := [timing for timing in timings if timing.kind == "sampled"]:
+            timing = min(sampled, key=attrgetter("interval_s"))
+        elif active and not fields.difference(*(source.fields for _, source in active)):
+            timing = ON_CHANGE
+        else:
+            continue
+        if periods and (periods[-1][0].end_ms, periods[-1][1]) == (start_ms, timing):
+            periods[-1] = Span(periods[-1][0].start_ms, end_ms), timing
+        else:
+            periods.append((Span(start_ms, end_ms), timing))
+    return periods
+
+
+def _timings(live: dict[_Source, list[Enrolment]], loaded: Sequence[tuple[Span, Timing]]) -> list[tuple[int, Timing]]:
     """The latest enrolment applies, and a load overrides it for its own period."""
     changes = [
         (entry.from_ms, UNKNOWN if source.derivation == "reduced" else entry.timing)
@@ -234,11 +266,10 @@ def _timings(live: dict[_Source, list[Enrolment]], loads: dict[_Source, list[Enr
     timings = dict(changes)
     if timings:  # the device's clock may be slow
         timings[changes[0][0] - EVIDENCE_MS] = timings[changes[0][0]]
-    for source, entries in loads.items():
-        for start_ms, end_ms in ((span.start_ms, span.end_ms) for span in source.spans):
-            following = timings.get(max(filter(end_ms.__ge__, timings), default=NEVER_MS), UNKNOWN)
-            timings = {time_ms: timing for time_ms, timing in timings.items() if not start_ms <= time_ms < end_ms}
-            timings |= {start_ms: entries[-1].timing or UNKNOWN, end_ms: following}
+    for span, loaded_timing in loaded:
+        following = timings.get(max(filter(span.end_ms.__ge__, timings), default=NEVER_MS), UNKNOWN)
+        timings = {time_ms: timing for time_ms, timing in timings.items() if not span.start_ms <= time_ms < span.end_ms}
+        timings |= {span.start_ms: loaded_timing, span.end_ms: following}
     return sorted(timings.items())
 
 

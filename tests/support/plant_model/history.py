@@ -190,7 +190,7 @@ def lines_by_key(records, sources, until_s):
     for key, own in groupby(sorted(records, key=attrgetter("key")), attrgetter("key")):
         downsampler = Downsampler(ChartRequest().visible)
         downsampler.add(scanner._extract(list(own), selection))
-        for series in downsampler.result(timelines.of, epoch_ms(until_s))["series"]:
+        for series in downsampler.result(lambda key, _: timelines.of(key), epoch_ms(until_s))["series"]:
             if series["steps"] is not None:
                 points = [*((at, low) for at, low, _ in series["buckets"]), *series["steps"]]
                 lines[key.decode()] = sorted((at - epoch_ms(0) / 1000, value) for at, value in points)

@@ -255,7 +255,8 @@ def test_removed_rows_expire_with_their_day(history):
     history.change(Update(EVERYTHING, {"v": "v * 10"}))
     history.maintain("merge=daily&retention=10d")
     assert len(os.listdir(history.path / ".s.correction-1")) == 2
-    assert history.undo(1).warnings == ["the undo omits 1 row of expired days"]
+    omitted, discarded = history.undo(1).warnings
+    assert omitted == "the undo omits 1 row of expired days" and "discards last expired readings of 'a'" in discarded
     history.check(row("a", 15, v=2))
     next((history.path / ".s.correction-2").glob("*.removed-*")).unlink()
     with pytest.raises(Corrupt, match="are missing"):

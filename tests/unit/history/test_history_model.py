@@ -127,7 +127,7 @@ class Run:
         instants = {(self.chance.choice("abc"), at(FIRST + self.past_minute())) for _ in range(3)}
         rows = [Row(*instant, self.chance.randrange(1, 4)) for instant in sorted(instants)]
         rows = [row for row in rows if row.time >= self.model.expired_ms]
-        edit = Load(lambda _: [table_of([row._asdict() for row in rows])])
+        edit = Load(lambda _: [[table_of([row._asdict() for row in rows])]])
         self.add_identified(edit, Counter(), Counter(rows))
 
     def add_identified(self, edit, removed, incoming):

@@ -10,12 +10,15 @@ import msgspec
 import pytest
 
 from headworks.errors import Refused
+from headworks.historian.charts.__main__ import _timeline_of
+from headworks.historian.charts.request import ChartRequest, Selection
 from headworks.historian.loads.readings import Exports
 from headworks.historian.loads.shapes import ExportOptions
 from headworks.history.changes.edits import RowSelection, Update
 from headworks.history.changes.load import Load
-from headworks.history.files.loaded_timings import LoadedPeriod, periods_by_key, with_periods
+from headworks.history.files.loaded_timings import LoadedPeriod, load_sources, periods_by_signal, with_periods
 from headworks.operations.topics.csv_import import CsvTable
+from headworks.signals.timelines import Timelines
 from headworks.tabular.layout import CsvOptions
 from support.reports import BERLIN, DAY, HOUR, MINUTE, cells_of, local, measure, report_of
 
@@ -24,11 +27,12 @@ QUARTER = 15 * MINUTE
 BY_SIGNAL = {"signal_column": "tag", "signals": "{key}.{field}"}
 
 
-def load(history, content, *, replace=False, interval_ms=None, **options):
-    file = io.BytesIO(content.replace("@", "2026-03-02 ").encode())
-    file.name = "export"
+def load(history, *contents, replace=False, interval_ms=None, **options):
+    files = [io.BytesIO(content.replace("@", "2026-03-02 ").encode()) for content in contents]
+    for file in files:
+        file.name = "export"
     csv = CsvOptions(**{name: options.pop(name) for name in CsvOptions._fields if name in options})
-    exports = Exports([file], ExportOptions(csv, **options), BERLIN, lambda _: None)
+    exports = Exports(files, ExportOptions(csv, **options), BERLIN, lambda _: None)
     return history.change(Load(exports.read, exports.warnings, replace=replace, interval_ms=interval_ms)), exports
 
 
@@ -39,7 +43,8 @@ def totals(history, kind, expression="v", days=1, **settings):
 
 
 def timings(history):
-    return periods_by_key(history.snapshot().journal.timings)
+    by_signal = periods_by_signal(history.snapshot().journal.timings)
+    return {key: list(periods) for (key, field), periods in by_signal.items() if field == "v"}
 
 
 @pytest.mark.parametrize(("marker", "nulls"), [("unavailable", ()), ("I/O Timeout", ()), ("-9999.0", ("-9999",))])
@@ -55,6 +60,9 @@ def test_an_outage_marker_ends_a_value(history, marker, nulls):
     ("title", "good", "value", "bad", "options"),
     [
         ("quality", "Good", "9999", "Bad", {}),
+        ("quality", "OPC_QUALITY_GOOD", "9999", "OPC_QUALITY_BAD", {}),
+        ("quality", "Good", "9999", "Not Good", {}),
+        ("quality", "OK", "9999", "NOK", {}),
         ("Quality", "good", "", "BadNotConnected", {}),
         ("quality", "Good", "9999", "Bad", {"only": ("quality=Good",)}),
         ("q", "Good", "Pt Created", "Substituted", {"only": ("q=Good",)}),
@@ -107,6 +115,14 @@ def test_a_load_warns_of_outages_that_it_may_hide(history, options, warning):
 def test_a_load_warns_of_qualities_that_it_does_not_know(history):
     content = "time,v,quality\n@00:00,1,Good\n@01:00,9999,Kaputt\n@02:00,9999,Device Failure\n"
     assert any("(Kaputt) all count as good" in text for text in load(history, content, key="a")[0].warnings)
+    content = "time,v,quality\n" + "".join(f"@0{code}:00,1,{code}\n" for code in range(8))
+    assert any("(0, 1, 2, 3, 4 and more)" in text for text in load(history, content, key="b")[0].warnings)
+
+
+@pytest.mark.parametrize(("words", "count"), [(("Good", "Bad"), 1), (("Good", ""), 0), (("running", "fault"), 0)])
+def test_a_load_warns_of_qualities_under_another_title(history, words, count):
+    content = "time,v,status\n@00:00,1,{}\n@01:00,9999,{}\n".format(*words)
+    assert sum("--quality-column" in text for text in load(history, content, key="a")[0].warnings) == count
 
 
 @pytest.mark.parametrize(
@@ -166,17 +182,73 @@ def test_the_interval_follows_renames_and_undos(history):
     expected = [(20.25, 0.8437, ""), (1.25, 0.052, "")]  # a reading is overdue after 2.25 hours
     assert totals(history, "integral", follows_signal=True, days=2) == expected
     history.change(Update(RowSelection(), {"key": "'b'"}))
-    assert timings(history)["b"] == first["a"]
+    assert timings(history) == {"b": first["a"]}
     assert totals(history, "integral", follows_signal=True, days=2) == expected
+
+
+def export(field, hours, value=10):
+    return f"time,{field}\n" + "".join(f"{(DAY_1 + round(hour * HOUR)) // 1000},{value}\n" for hour in hours)
+
+
+def daily(history, expression="v", days=3):
+    return [cell[:2] for cell in totals(history, "integral", expression, days, follows_signal=True)]
+
+
+@pytest.mark.parametrize("is_one_load", [False, True])
+def test_each_field_has_its_own_interval(history, is_one_load):
+    files = export("v", [*range(22), *range(48, 72)]), export("total", range(0, 120, 24))
+    for contents in [files] if is_one_load else zip(files):
+        load(history, *contents, key="a")
+    assert daily(history) == [(232.5, 0.9687), (None, 0), (240, 1)]
+    assert daily(history, "total") == [(240, 1)] * 3
+    timelines = Timelines(load_sources(history.snapshot().journal.timings, "t"), "t")
+    of_chart = _timeline_of(ChartRequest(selection=Selection(("value.v", "value.total"))), timelines)
+    assert [of_chart("a", f"value.{name}").timing_at(DAY_1).interval_s for name in ("v", "total")] == [3600, 86_400]
+    assert daily(history, "v + total")[0] == (45, 0.0937)
+
+
+def test_the_changes_of_one_field_do_not_extend_another(history):
+    load(history, export("v", [0, 24]), key="a", interval_ms=0)
+    load(history, export("w", [0, 72]), key="a", interval_ms=0)
+    assert [coverage for _, coverage in daily(history)] == [1, 0, 0]
+    assert [coverage for _, coverage in daily(history, "v + w")] == [1, 0, 0]
+    assert daily(history, "w") == [(240, 1)] * 3
+
+
+def test_an_undo_restores_the_former_interval(history):
+    content = export("v", [*range(22), *range(48, 72)])
+    load(history, content, key="a")
+    expected = daily(history)
+    outcome, _ = load(history, content, key="a", interval_ms=0)
+    undo = history.undo(outcome.correction.number)
+    assert daily(history) == expected
+    history.undo(undo.correction.number)
+    assert daily(history)[1] == (240, 1)
+
+
+@pytest.mark.parametrize("is_one_load", [False, True])
+def test_only_a_missing_file_of_changes_leaves_a_hole(history, is_one_load):
+    def changes(*rows):
+        return "time,key,v\n" + "".join(f"{(DAY_1 + hour * HOUR) // 1000},{key},10\n" for hour, key in rows)
+
+    files = changes((0, "a"), (20, "b")), changes((25, "b"), (60, "a"), (72, "b")), changes((120, "a"), (144, "a"))
+    for contents in [files[::-1]] if is_one_load else zip(files):
+        load(history, *contents, interval_ms=0)
+    assert timings(history)["a"] == [(DAY_1, DAY_1 + 3 * DAY + 1, 0), (DAY_1 + 5 * DAY, DAY_1 + 6 * DAY + 1, 0)]
+    report = report_of(measure("integral", follows_signal=True))
+    cells = cells_of(history, report, DAY_1, DAY_1 + 6 * DAY)
+    assert [cell["coverage"] for cell in cells if cell["key"] == "a"] == [1, 1, 1, 0, 0, 1]
 
 
 def test_daily_loads_need_bounded_space():
     chance, entries = random.Random(1), []
     for day in range(300):
         period = [LoadedPeriod(day * DAY, (day + 1) * DAY, QUARTER)]
-        entries = with_periods(entries, {f"m{key}": period for key in range(20) if key < 15 or chance.random() < 0.7})
+        entries = with_periods(
+            entries, {(f"m{key}", "v"): period for key in range(20) if key < 15 or chance.random() < 0.7}
+        )
     assert len(entries) == 6 and len(msgspec.json.encode(entries)) < 4000
-    assert periods_by_key(entries)["m0"] == [(0, 300 * DAY, QUARTER)]
+    assert periods_by_signal(entries)["m0", "v"] == ((0, 300 * DAY, QUARTER),)
 
 
 @pytest.mark.parametrize(("fields", "listed"), [((), b'["v","w"]'), (("kw=v float", "w=w"), b'["kw","w"]')])

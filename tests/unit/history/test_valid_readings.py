@@ -8,9 +8,12 @@ from datetime import UTC
 import pytest
 
 from headworks.connectors.parquet.runtime import maintenance
-from headworks.errors import Unavailable
+from headworks.errors import Refused, Unavailable
 from headworks.historian.reports.running import finished
+from headworks.history.changes.edits import Deduplicate, Delete, Retype, RowSelection, Update
+from headworks.history.changes.load import Load
 from headworks.history.files import last_states
+from headworks.history.files.loaded_timings import load_sources
 from headworks.history.files.row_groups import ANY_TIME
 from headworks.history.reports.computing import Expiry, History, compute
 from headworks.history.reports.periods import Calendar
@@ -22,7 +25,7 @@ from headworks.signals.labels import TopicLabels
 from headworks.stage.transforms.fields import Interpreter
 from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
-from support.history import START_MS, at, row, rows_of
+from support.history import START_MS, at, row, rows_of, table_of
 from support.reports import DAY, HOUR, MINUTE, MemoryCache, measure, objects, report_of
 from support.spans import sampled, source
 
@@ -198,6 +201,9 @@ def test_queued_events_share_their_time_without_being_copies(history):
     history.stage.write(queued, {0: Position(0, id_of(history.cluster, history.topic)[0])})
     history.stage.flush()
     assert cells(history, measure("sum")) == [(500, 1, "")]
+    history.archive(*2 * [reading(1, v=7)])
+    assert history.change(Deduplicate(RowSelection())).correction.removed == 1
+    assert cells(history, measure("sum")) == [(507, 1, "")]
 
 
 @pytest.mark.parametrize("jitter_ms", [-2000, 0, 2000])
@@ -327,3 +333,89 @@ def test_states_keep_each_type_of_a_column_and_end_after_400_days(history):
     history.maintain("retention=10d")
     kept = sorted((item["key"], item.get("v")) for rows in states_of(history) for item in rows_of(rows))
     assert kept == [("a", 1), ("b", 1.5), ("c", "text"), ("d", "text"), ("e", None)]
+
+
+# --- corrections of last states
+
+
+@pytest.fixture
+def machine(history):
+    """Its changes were loaded, and those of the first days have expired."""
+    history.archive(row("other", 19, rssi=1))
+    rows = [row("m", 0, run=0, speed=50), row("m", 1, run=1), row("m", 2, parts=1000), row("m", 13, parts=1020)]
+    history.change(Load(lambda _: [[table_of([*rows, row("m", 15, run=0), row("m", 19, parts=1020)])]], interval_ms=0))
+    history.maintain("retention=10d")
+    return history
+
+
+def week(history, kind="time_in", expression="run > 0"):
+    loads = load_sources(history.snapshot().journal.timings, "readings")
+    result = result_of(history, measure(kind, expression, follows_signal=True), (12, 19), *loads, per="total")
+    return {cell["key"]: (cell[kind], cell["coverage"]) for cell in objects(result.cells)}
+
+
+def test_a_rename_includes_the_last_states(machine):
+    assert week(machine) == {"m": (72, 1)}
+    rename = Update(RowSelection(keys=("m",)), {"key": "'n'"})
+    assert "last expired readings" in machine.change(rename, is_confirmed=False).warnings[0]
+    assert week(machine) == {"m": (72, 1)}
+    number = machine.change(rename).correction.number
+    assert week(machine) == {"n": (72, 1)} and week(machine, "mean", "speed") == {"n": (50, 1)}
+    number = machine.undo(number).correction.number
+    assert week(machine) == {"m": (72, 1)}
+    machine.undo(number)
+    assert week(machine) == {"n": (72, 1)}
+
+
+@pytest.mark.parametrize(("factor", "increase"), [("2", 40), ("0.001", 0.02)])
+def test_a_scale_includes_the_last_states(machine, factor, increase):
+    number = machine.change(Update(RowSelection(), {"parts": f"parts * {factor}"})).correction.number
+    assert week(machine, "increase", "parts") == {"m": (increase, 1)}
+    machine.undo(number)
+    assert week(machine, "increase", "parts") == {"m": (20, 1)}
+
+
+def test_a_deleted_key_leaves_no_state(machine):
+    number = machine.change(Delete(RowSelection(keys=("m",)))).correction.number
+    assert week(machine) == {} and not states_of(machine)
+    machine.undo(number)
+    assert week(machine) == {"m": (72, 1)}
+
+
+@pytest.mark.parametrize("assignments", [None, {"run": "null"}, {"key": "'n'"}])
+def test_an_older_state_does_not_replace_a_removed_one(machine, assignments):
+    selection = RowSelection(where="run = 1")
+    outcome = machine.change(Update(selection, assignments) if assignments else Delete(selection))
+    assert week(machine)["m"] == (0, 0.5714) and week(machine, "mean", "speed")["m"] == (50, 1)
+    machine.undo(outcome.correction.number)
+    assert week(machine) == {"m": (72, 1)}
+
+
+def test_a_correction_of_later_days_leaves_the_states(machine):
+    before = machine.storage.read_states()
+    assert not machine.change(Update(RowSelection(range(at(5), at(20))), {"parts": "parts + 1"})).warnings
+    assert machine.storage.read_states() == before
+
+
+def test_changes_of_states_are_undone_in_reverse_order(machine):
+    first, _ = (machine.change(Update(RowSelection(), {"speed": "speed * 2"})) for _ in range(2))
+    with pytest.raises(Refused, match="have changed since"):
+        machine.undo(first.correction.number)
+
+
+def test_an_undo_discards_the_corrected_rows_that_have_become_states(machine):
+    machine.load(row("m", 11, speed=60), row("m", 16, speed=60))
+    number = machine.change(Update(RowSelection(range(at(5), at(20))), {"speed": "speed * 2"})).correction.number
+    machine.maintain("retention=8.5d")
+    assert any("discards" in text for text in machine.undo(number).warnings)
+    assert week(machine, "mean", "speed") == {"m": (60, 0.4285)}
+
+
+def test_a_new_type_applies_to_the_last_states(history):
+    history.archive(row("other", 19, rssi=1))
+    history.load(row("m", 1, speed=1.4), row("m", 18, speed=1.4))
+    history.maintain("retention=10d")
+    number = history.change(Retype({"speed": "int"})).correction.number
+    assert week(history, "mean", "speed") == {"m": (1, 1)}
+    history.undo(number)
+    assert week(history, "mean", "speed") == {"m": (1.4, 1)}

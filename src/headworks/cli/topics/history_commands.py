@@ -110,7 +110,7 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
 @click.option(
     "--interval",
     metavar="DURATION",
-    help="The time between readings, or `changes` (default: the usual gap of each key).",
+    help="The time between readings, or `changes` (default: the usual gap of each field).",
 )
 @click.option(
     "--stamped",

@@ -96,6 +96,10 @@ def _summary(response: Answer) -> str:
         verb, past, subject = "close", "closed", pluralize(response["filled_gaps"], "gap")
     elif response["action"] == "load" and not response["rewritten_files"]:
         verb, past, subject = "record", "recorded", "the interval of the readings"
+    elif not response["rewritten_files"] and response["action"] in ("delete", "set"):
+        verb, past, subject = "change", "changed", "only expired readings"
+    elif not response["rewritten_files"] and response["action"] == "undo":
+        verb, past, subject = "revert", "reverted", "the change, which affects no stored rows"
     else:
         verb, past, subject = "convert", "converted", pluralize(response["rewritten_files"], "file")
     return f"{past} {subject}" if response["done"] else f"would {verb} {subject}"

@@ -178,14 +178,19 @@ class Charts:
         yield from archived
 
 
-def _timeline_of(request: ChartRequest, timelines: Timelines) -> Callable[[str], Timeline] | None:
+def _timeline_of(request: ChartRequest, timelines: Timelines) -> Callable[[str, str], Timeline] | None:
     """None unless each series has all readings of one device, at their timestamps."""
     selection = request.selection
     if selection.time != RECORD_TIME or selection.where or request.partition is not None:
         return None
-    if selection.by == "none" and len(selection.exact_keys) == 1:
-        return lambda _: timelines.of(selection.exact_keys[0])
-    return timelines.of if selection.by == "key" else None
+    if selection.by != "key" and (selection.by != "none" or len(selection.exact_keys) != 1):
+        return None
+
+    def timeline_of(name: str, field: str) -> Timeline:
+        key = name if selection.by == "key" else selection.exact_keys[0]
+        return timelines.of(key, fields=frozenset([field.removeprefix("value.").lower()]))
+
+    return timeline_of
 
 
 def main() -> None:

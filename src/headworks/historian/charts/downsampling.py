@@ -97,7 +97,7 @@ class Downsampler:
             _merge(buckets, time_ms, Bucket(low, high, times[start], times[end - 1], values[end - 1]))
             start = end
 
-    def result(self, timeline_of: Callable[[str], Timeline] | None = None, end_ms: int = 0) -> dict[str, Any]:
+    def result(self, timeline_of: Callable[[str, str], Timeline] | None = None, end_ms: int = 0) -> dict[str, Any]:
         """Each bucket is [time, minimum, maximum]. Without a number, both are infinite and become null in JSON.
 
         Each series also has its validity up to `end_ms`; see `validity.py`.
@@ -108,7 +108,9 @@ class Downsampler:
                 "field": field,
                 "buckets": [(at / 1000, buckets[at].low, buckets[at].high) for at in sorted(buckets)],
                 "last": self._latest[name][field],
-                **validity_of(sorted(buckets.items()), self._width_ms, timeline_of and timeline_of(name), end_ms),
+                **validity_of(
+                    sorted(buckets.items()), self._width_ms, timeline_of and timeline_of(name, field), end_ms
+                ),
             }
             for name, fields in sorted(self._series.items())
             for field, buckets in fields.items()

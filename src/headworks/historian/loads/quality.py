@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import pyarrow as pa
 
@@ -38,7 +38,7 @@ class QualityColumn:
             self._has_good = True
             return "uncertain" if quality_named(text) == "uncertain" else "good"
         self._has_known_good |= means_good(text)
-        if len(self._seen) < CODES_MAX and (self._good or not _is_known(text)):
+        if len(self._seen) <= CODES_MAX and (self._good or not _is_known(text)):
             self._seen.add(text)
         return "bad" if self._good or is_outage_marker(text) else quality_named(text)
 
@@ -46,7 +46,7 @@ class QualityColumn:
         """Refuse a misspelt quality, which would make every row invalid. A file may well have only known bad ones."""
         unknown = sorted(text for text in self._seen if quality_named(text) != "bad")
         if self._good and unknown and not self._has_good:
-            hint = f"{example(self.name)} has {', '.join(map(example, unknown))}; upper and lower case differ"
+            hint = f"{example(self.name)} has {_listed(list(map(example, unknown)))}; upper and lower case differ"
             raise Refused("no reading matches the good qualities", hint=hint)
 
     @property
@@ -54,8 +54,41 @@ class QualityColumn:
         """Empty unless codes may have been misjudged."""
         if self._good or len(self._seen) + self._has_known_good < 2:
             return ""
-        codes = ", ".join(sorted(self._seen))
+        codes = _listed(sorted(self._seen))
         return f"the codes in {example(self.name)} ({codes}) all count as good; name the good ones with --good"
+
+
+class UndeclaredQualities:
+    """Finds the columns that have only qualities, some of them bad, in a file without a quality column."""
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self._has_bad = dict.fromkeys(names, False)  # of the columns that have had nothing else so far
+
+    def observe(self, cells: pa.Table) -> None:
+        """Inspect some rows."""
+        for name in list(self._has_bad):
+            if cells[name].type != pa.string() or not _are_ratings(cells[name][:1].to_pylist()):
+                del self._has_bad[name]
+            elif _are_ratings(texts := cells[name].unique().to_pylist()):
+                self._has_bad[name] |= any(quality_named(text) == "bad" for text in texts)
+            else:
+                del self._has_bad[name]
+
+    @property
+    def warning(self) -> str:
+        """Empty if there is none."""
+        if not (names := [example(name) for name, has_bad in self._has_bad.items() if has_bad]):
+            return ""
+        return f"rows with a bad quality in {_listed(names)} count as good; name the column with --quality-column"
+
+
+def _are_ratings(texts: Iterable[str | None]) -> bool:
+    words = filter(None, (text and text.strip() for text in texts))
+    return all(means_good(word) or word.lower() == "ok" or quality_named(word) != "good" for word in words)
+
+
+def _listed(texts: Sequence[str]) -> str:
+    return ", ".join(texts[:CODES_MAX]) + (" and more" if texts[CODES_MAX:] else "")
 
 
 def _is_known(text: str) -> bool:

@@ -44,17 +44,20 @@ class Exports:
         self.warnings = list[str]()
         self._rows = self._readings = self.invalid = 0
 
-    def read(self, stored: pa.Schema) -> Iterator[pa.Table]:
-        """`stored` has the columns of the history. Raises Refused."""
+    def read(self, stored: pa.Schema) -> Iterator[Iterator[pa.Table]]:
+        """The tables of each file, to be consumed in order. `stored` has the columns of the history. Raises Refused."""
         for file in self._files:
-            try:
-                yield from self._read(file, stored)
-            except Refused as error:
-                message = escape_controls(f"cannot load {file.name}: {error.message}")
-                raise Refused(message, hint=escape_controls(error.hint)) from error
-            except (pa.ArrowException, OSError, UnicodeError) as error:
-                raise Refused(escape_controls(f"cannot load {file.name}: {str(error).strip()[:300]}")) from error
+            yield self._read_naming_errors(file, stored)
         self._check_selection()
+
+    def _read_naming_errors(self, file: IO[bytes], stored: pa.Schema) -> Iterator[pa.Table]:
+        try:
+            yield from self._read(file, stored)
+        except Refused as error:
+            message = escape_controls(f"cannot load {file.name}: {error.message}")
+            raise Refused(message, hint=escape_controls(error.hint)) from error
+        except (pa.ArrowException, OSError, UnicodeError) as error:
+            raise Refused(escape_controls(f"cannot load {file.name}: {str(error).strip()[:300]}")) from error
 
     def _check_selection(self) -> None:
         """A misspelt filter must not pass for a repeated load. A time range may well be empty."""
@@ -182,7 +185,7 @@ class _Export:
         if self._skipped_rows:
             yield f"skipped {pluralize(self._skipped_rows, 'row')} of the repeated hour"
         yield self._shape.warning
-        yield self._shape.quality.warning if self._shape.quality else ""
+        yield self._shape.quality.warning if self._shape.quality else self._shape.undeclared.warning
         for reader in (reader for readers in self._readers.values() for reader in readers if reader.marker_in_text):
             marker = reader.marker_in_text.strip()
             yield f"`{marker}` is stored as text in {example(reader.rule.name)}; for an outage, add `--null {marker}`"

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from headworks.connector_api.fields import FieldRule
 from headworks.errors import Refused
-from headworks.historian.loads.quality import QualityColumn, means_good
+from headworks.historian.loads.quality import QualityColumn, UndeclaredQualities, means_good
 from headworks.history.changes.columns import COLUMNS_MAX
 from headworks.model.signals.device_values import example
 from headworks.model.signals.validity import QUALITY
@@ -79,6 +79,8 @@ class ExportShape:
             self.skipped = set(self._others) - {self._value_column}
         elif options.value_column:
             raise Refused("--value-column needs --signal-column", hint="to name a field, use --field NAME=COLUMN")
+        ratings = [] if self.quality else [name for name in self._others if name != self._value_column]
+        self.undeclared = UndeclaredQualities(ratings)
 
     def _existing(self, name: str) -> str:
         if name not in self._names:
@@ -162,6 +164,7 @@ class ExportShape:
         keys = _texts(cells[self._key_column]) if self._key_column else pa.repeat(self._options.key or "", len(cells))
         if self._key_column and pc.equal(keys, "").true_count:
             raise Refused(f"a row has no value in the key column {example(self._key_column)}")
+        self.undeclared.observe(cells)
         frame = Frame(keys, times_ms, {}, self.quality.rate(_texts(cells[self.quality.name])) if self.quality else None)
         return self._by_signal(cells, frame) if self._options.signal_column else self._by_title(cells, frame)
 

@@ -16,15 +16,18 @@ import duckdb
 import pyarrow as pa
 
 from headworks.errors import Error, Refused, Unavailable
+from headworks.foundation import files
 from headworks.history.changes.applying import FileUpdate, outdated_files
 from headworks.history.changes.edits import Edit
 from headworks.history.changes.effects import ColumnEffect, RowTotals, column_effects, unmatched_fields
+from headworks.history.changes.side_effects import SideEffects
 from headworks.history.changes.staging import StagedChange
 from headworks.history.changes.unarchived import UnarchivedRecords
 from headworks.history.changes.undo import Undo
 from headworks.history.changes.workspace import Progress, Workspace, own_files, schemas_of
 from headworks.history.files.handshake import Handshake
 from headworks.history.files.journal import CORRECTIONS_MAX, Correction, undo_directory, with_days
+from headworks.history.files.loaded_timings import timings_change
 from headworks.history.files.parquet_columns import field_type_of
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.storage import DirectoryStorage
@@ -88,6 +91,7 @@ class HistoryEditor:
             scratch.mkdir(parents=True)
             with closing(Workspace(self._own_snapshot(), scratch, order.zone, self._progress)) as workspace:
                 edit.compute(workspace)
+                workspace.states.retype()
                 unarchived.check(workspace.snapshot, edit.period, with_days([], workspace.removed.counts))
                 outcome = _outcome(workspace, edit, order)
                 if not (order.is_confirmed and outcome.has_effect):
@@ -145,9 +149,14 @@ class HistoryEditor:
         correction.number = journal.next_number
         while undo_directory(directory, prefix, correction.number).exists():  # the journal was restored or deleted
             correction.number += 1
-        FileUpdate(
-            workspace, staged, undo_directory(staged.directory, prefix, correction.number), self._topic
-        ).prepare()
+        undo_files = undo_directory(staged.directory, prefix, correction.number)
+        FileUpdate(workspace, staged, undo_files, self._topic).prepare()
+        SideEffects(timings_change(journal.timings, workspace.timings), workspace.states.change).save(
+            undo_files, correction
+        )
+        if workspace.states.has_changed:
+            states_path = staged.directory / self._storage.states_path.name
+            files.replace(states_path, workspace.states.states.encoded(), durable=True, mode=0o666)
         for earlier in journal.corrections:
             if isinstance(edit, Undo) and earlier.number == edit.number:
                 earlier.undone_by = correction.number
@@ -188,6 +197,7 @@ def _outcome(workspace: Workspace, edit: Edit, order: ChangeOrder) -> ChangeOutc
     outdated = outdated_files(workspace)
     has_effect = bool(periods or columns.retyped or workspace.filled or (edit.changes_types and outdated))
     has_effect |= isinstance(edit, Undo) or workspace.timings != workspace.snapshot.journal.timings
+    has_effect |= bool(workspace.states.keys)
     warnings = [f"column `{name}` has mixed types; give it one with --retype" for name in sorted(columns.mixed)]
     effects = column_effects(columns, removed, added)
     if edit.action == "load" and (unmatched := unmatched_fields(columns, effects)):
@@ -200,7 +210,7 @@ def _outcome(workspace: Workspace, edit: Edit, order: ChangeOrder) -> ChangeOutc
         effects,
         removed.keys,
         added.keys,
-        [*workspace.warnings, *warnings],
+        [*workspace.warnings, *workspace.states.warnings(), *warnings],
     )
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, NamedTuple, Protocol
+from itertools import compress
+from typing import NamedTuple, Protocol
 
 import pyarrow as pa
 
@@ -13,10 +14,11 @@ from headworks.connector_api.fields import field_type
 from headworks.errors import Refused
 from headworks.history.changes.columns import reading_fields
 from headworks.history.changes.reconciling import RANK, Reconciler, describe_cell
-from headworks.history.changes.workspace import ROW, SQL_TIME, Workspace
-from headworks.history.database import expression, identifier
+from headworks.history.changes.workspace import SQL_TIME, Workspace
+from headworks.history.database import ROW, expression, identifier
+from headworks.history.files.copies import IS_NEVER_COPY_SQL
 from headworks.history.files.journal import Action
-from headworks.history.files.loaded_timings import LoadedPeriod, periods_by_key, with_periods
+from headworks.history.files.loaded_timings import LoadedPeriod, Signal, periods_by_signal, with_periods, without_keys
 from headworks.history.files.parquet_columns import PRECISION_MAX, arrow_type_of
 from headworks.history.files.row_groups import ANY_KEY
 from headworks.model.cluster.origin import NODE_SQL
@@ -65,6 +67,11 @@ class _SelectingEdit:
         self._selection = selection
         self.period = selection.period
 
+    def _forget_timings(self, workspace: Workspace, keys: set[str]) -> None:
+        """These keys have lost rows. Reports must not expect them in the loaded periods that have lost all."""
+        if not self._selection.where:
+            workspace.timings = without_keys(workspace.timings, keys, self._selection.period)
+
 
 class Delete(_SelectingEdit):
     """Removes the selected rows."""
@@ -73,14 +80,20 @@ class Delete(_SelectingEdit):
 
     def compute(self, workspace: Workspace) -> None:
         """See `Edit`."""
+        selected = f"from stored where {self._selection.condition}"
         for _ in self._selection.days(workspace):
-            workspace.remove(f"from stored where {self._selection.condition}")
+            workspace.remove(selected)
+        if workspace.states.select(self._selection.period):
+            workspace.states.replace(selected, "from stored limit 0")
+        if workspace.timings:
+            self._forget_timings(workspace, workspace.removed.record_keys() | workspace.states.keys)
 
 
 class Deduplicate(_SelectingEdit):
     """Keeps the first of the rows that are equal in key, time and all fields, however they arrived.
 
     Equal rows of different nodes are no copies. A row without an origin, such as a loaded one, is a copy of either.
+    `files/copies.py` has the rows that are exempt.
     """
 
     action: Action = "deduplicate"
@@ -88,11 +101,12 @@ class Deduplicate(_SelectingEdit):
     def compute(self, workspace: Workspace) -> None:
         """See `Edit`."""
         compared = ", ".join(map(identifier, ["key", "time", *reading_fields(workspace.columns.before)]))
-        node = NODE_SQL if "headers" in workspace.columns.before.names else "null::varchar"
+        has_headers = "headers" in workspace.columns.before.names
+        node, is_exempt = (NODE_SQL, IS_NEVER_COPY_SQL) if has_headers else ("null::varchar", "false")
         is_repeated = f"row_number() over (partition by {compared}, {node} order by {ROW}) > 1"
         is_copy = f"{is_repeated} or ({node} is null and count({node}) over (partition by {compared}) > 0)"
         for _ in self._selection.days(workspace):
-            workspace.remove(f"from stored where {self._selection.condition} qualify {is_copy}")
+            workspace.remove(f"from stored where {self._selection.condition} qualify ({is_copy}) and not {is_exempt}")
 
 
 class Update(_SelectingEdit):
@@ -110,40 +124,48 @@ class Update(_SelectingEdit):
         assigned = {workspace.columns.find(name).name: text for name, text in self._assignments.items()}
         moves = "key" in assigned or "time" in assigned
         reconciler = Reconciler(workspace, replace=self._replace)
-        moved_rows = list[tuple[Any, ...]]()
+        moved = list[_Move]()
         for _ in self._selection.days(workspace):
-            values = {identifier(name): _value(workspace, name, text) for name, text in assigned.items()}
-            replaced = ", ".join(f"{value} as {column}" for column, value in values.items())
-            differs = " or ".join(f"new.{column} is distinct from stored.{column}" for column in values)
-            database.execute(
-                "create or replace table updated as select new.* "
-                f"from (select * replace ({replaced}), row_number() over (partition by stored.key, stored.time "
-                f"order by {ROW}) as {RANK} from stored where {self._selection.condition}) new "
-                f"join stored using ({ROW}) where {differs} order by {ROW}"
-            )
-            for name in assigned:
-                _check_finite(workspace, name)
+            self._fill_updated(workspace, assigned)
             workspace.remove(f"from stored semi join updated using ({ROW}) order by {ROW}")
-            if not moves:
+            if moves:
+                reconciler.receive(database.tables(f"select * exclude ({ROW}) from updated"))
+                moved += _moves(workspace)
+            else:
                 workspace.add(database.tables(f"select * exclude ({ROW}, {RANK}) from updated"))
-                continue
-            if "key" in assigned and database.first("select 1 from updated where coalesce(key, '') = ''"):
-                raise Refused("the new key is null or empty", hint="select the rows to rename with --key or --where")
-            reconciler.receive(database.tables(f"select * exclude ({ROW}) from updated"))
-            if workspace.timings:
-                moved_rows += database.rows(
-                    "select stored.key, new.key, epoch_ms(min(stored.time)), epoch_ms(max(stored.time)), "
-                    f"epoch_ms(min(new.time)), epoch_ms(max(new.time)) from updated new join stored using ({ROW}) "
-                    "group by all"
-                )
+        if workspace.states.select(self._selection.period):
+            self._fill_updated(workspace, assigned)
+            moved += _moves(workspace) if moves else ()
+            workspace.states.replace(
+                f"from stored semi join updated using ({ROW})", f"select * exclude ({RANK}) from updated"
+            )
         reconciler.finish()
-        _carry_timings(workspace, map(_Move._make, moved_rows))
-        if moved := reconciler.period:
-            self.period = range(min(self.period.start, moved.start), max(self.period.stop, moved.stop))
+        carried = _carried_periods(workspace, moved)
+        self._forget_timings(workspace, {move.old_key for move in moved if move.old_key != move.new_key})
+        workspace.timings = with_periods(workspace.timings, carried)
+        if period := reconciler.period:
+            self.period = range(min(self.period.start, period.start), max(self.period.stop, period.stop))
+
+    def _fill_updated(self, workspace: Workspace, assigned: Mapping[str, str]) -> None:
+        """The table `updated` gets the new versions of the rows of `stored` that change."""
+        database = workspace.database
+        values = {identifier(name): _value(workspace, name, text) for name, text in assigned.items()}
+        replaced = ", ".join(f"{value} as {column}" for column, value in values.items())
+        differs = " or ".join(f"new.{column} is distinct from stored.{column}" for column in values)
+        database.execute(
+            "create or replace table updated as select new.* "
+            f"from (select * replace ({replaced}), row_number() over (partition by stored.key, stored.time "
+            f"order by {ROW}) as {RANK} from stored where {self._selection.condition}) new "
+            f"join stored using ({ROW}) where {differs} order by {ROW}"
+        )
+        for name in assigned:
+            _check_finite(workspace, name)
+        if "key" in assigned and database.first("select 1 from updated where coalesce(key, '') = ''"):
+            raise Refused("the new key is null or empty", hint="select the rows to rename with --key or --where")
 
 
 class _Move(NamedTuple):
-    """The rows of one key and day, with their first and last times before and after an update."""
+    """The rows of one key and day, with their first and last times before and after an update, and their fields."""
 
     old_key: str
     new_key: str
@@ -151,19 +173,39 @@ class _Move(NamedTuple):
     old_last_ms: int
     new_first_ms: int
     new_last_ms: int
+    fields: list[str]
 
 
-def _carry_timings(workspace: Workspace, moves: Iterable[_Move]) -> None:
-    """Loaded rows keep their interval under a new key or time. The old period stays, for an undo."""
-    stored, carried = periods_by_key(workspace.timings), defaultdict[str, list[LoadedPeriod]](list)
+def _moves(workspace: Workspace) -> list[_Move]:
+    """Those of the table `updated`, if the history has loaded timings."""
+    timed = {field for entry in workspace.timings for field in entry.fields}
+    if not (names := [name for name in workspace.columns.before.names if name.lower() in timed]):
+        return []
+    counts = ", ".join(f"count(new.{identifier(name)})" for name in names)
+    rows = workspace.database.rows(
+        "select stored.key, new.key, epoch_ms(min(stored.time)), epoch_ms(max(stored.time)), "
+        f"epoch_ms(min(new.time)), epoch_ms(max(new.time)), [{counts}] "
+        f"from updated new join stored using ({ROW}) where new.time is not null group by all"
+    )
+    return [_Move._make([*row[:-1], [name.lower() for name in compress(names, row[-1])]]) for row in rows]
+
+
+def _carried_periods(workspace: Workspace, moves: Iterable[_Move]) -> dict[Signal, list[LoadedPeriod]]:
+    """Loaded rows keep their interval under a new key or time."""
+    stored, carried = periods_by_signal(workspace.timings), defaultdict[Signal, list[LoadedPeriod]](list)
     for move in moves:
-        for period in stored.get(move.old_key, ()):
-            if period.start_ms <= move.old_last_ms and move.old_first_ms < period.end_ms:
-                covered_ms = move.old_last_ms + period.interval_ms if period.interval_ms else period.end_ms
-                start_ms = max(period.start_ms, move.old_first_ms) + move.new_first_ms - move.old_first_ms
-                end_ms = min(period.end_ms, covered_ms) + move.new_last_ms - move.old_last_ms
-                carried[move.new_key].append(LoadedPeriod(start_ms, max(end_ms, start_ms + 1), period.interval_ms))
-    workspace.timings = with_periods(workspace.timings, carried)
+        for field in move.fields:
+            for period in stored.get((move.old_key, field), ()):
+                if period.start_ms <= move.old_last_ms and move.old_first_ms < period.end_ms:
+                    carried[move.new_key, field].append(_moved_period(period, move))
+    return carried
+
+
+def _moved_period(period: LoadedPeriod, move: _Move) -> LoadedPeriod:
+    covered_ms = move.old_last_ms + period.interval_ms if period.interval_ms else period.end_ms
+    start_ms = max(period.start_ms, move.old_first_ms) + move.new_first_ms - move.old_first_ms
+    end_ms = min(period.end_ms, covered_ms) + move.new_last_ms - move.old_last_ms
+    return LoadedPeriod(start_ms, max(end_ms, start_ms + 1), period.interval_ms)
 
 
 def _check_finite(workspace: Workspace, name: str) -> None:

@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import pyarrow as pa
 
 from headworks.history.changes.reconciling import Reconciler
-from headworks.history.changes.timings import loaded_periods
+from headworks.history.changes.timings import ChangeExport, on_change_periods, sampled_periods
 from headworks.history.changes.workspace import SQL_TIME, Workspace
 from headworks.history.coverage import describe_gaps
 from headworks.history.files.journal import Action
-from headworks.history.files.loaded_timings import with_periods
+from headworks.history.files.loaded_timings import ON_CHANGE_MS, LoadedPeriod, Signal, with_periods
 
 _FILLABLE = ("missed", "skipped", "unarchived", "missing_files", "omitted")
 
 
 class Load:
-    """`read` gets the history's schema, and returns tables with `key`, `time` and any fields. It adds to `warnings`.
+    """`read` gets the history's schema, and returns the tables of each file, with `key`, `time` and any fields.
 
-    `interval_ms` overrides the inferred interval. `intervals` counts the keys by their interval, or None if unknown.
+    It adds to `warnings`. `interval_ms` overrides the inferred interval. `intervals` counts the keys that have a field
+    with each interval, or None if unknown.
     """
 
     action: Action = "load"
@@ -28,7 +29,7 @@ class Load:
 
     def __init__(
         self,
-        read: Callable[[pa.Schema], Iterable[pa.Table]],
+        read: Callable[[pa.Schema], Iterable[Iterable[pa.Table]]],
         warnings: Sequence[str] = (),
         *,
         replace: bool = False,
@@ -43,11 +44,22 @@ class Load:
     def compute(self, workspace: Workspace) -> None:
         """See `Edit`."""
         reconciler = Reconciler(workspace, replace=self._replace)
-        reconciler.receive(self._read(workspace.columns.before))
+        exports = list[ChangeExport]()
+        for tables in self._read(workspace.columns.before):
+            if self._interval_ms == ON_CHANGE_MS:
+                exports.append(ChangeExport())
+                reconciler.receive(exports[-1].observe(tables))
+            else:
+                reconciler.receive(tables)
         reconciler.finish()
-        periods = loaded_periods(reconciler.incoming, workspace.scratch, self._interval_ms)
+        periods: Mapping[Signal, Sequence[LoadedPeriod]]
+        if self._interval_ms == ON_CHANGE_MS:
+            periods = on_change_periods(exports, workspace.timings)
+        else:
+            periods = sampled_periods(reconciler.incoming, workspace.scratch, self._interval_ms)
         workspace.timings = with_periods(workspace.timings, periods)
-        self.intervals = Counter(own[0].interval_ms if own else None for own in periods.values())
+        intervals = dict.fromkeys((key, own[0].interval_ms if own else None) for (key, _), own in periods.items())
+        self.intervals = Counter(interval_ms for _, interval_ms in intervals)
         workspace.warnings += self._warnings
         self.period = period = reconciler.period
         gaps = [gap for gap in workspace.snapshot.gaps(period) if gap.cause in _FILLABLE]

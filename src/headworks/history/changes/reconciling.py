@@ -17,8 +17,8 @@ import pyarrow.compute as pc
 
 from headworks.errors import Refused
 from headworks.history.changes.columns import reading_fields
-from headworks.history.changes.workspace import ROW, Workspace
-from headworks.history.database import identifier
+from headworks.history.changes.workspace import Workspace
+from headworks.history.database import ROW, identifier
 from headworks.history.files.day_files import by_key_and_time
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.row_groups import ANY_KEY

@@ -70,6 +70,10 @@ class RowSpool:
         for part in sorted(self.counts):
             yield from self.read(part)
 
+    def record_keys(self) -> set[str]:
+        """The keys of all rows."""
+        return {key for rows in self for key in rows["key"].unique().drop_null().to_pylist()}
+
     def close(self) -> None:
         """Delete the file."""
         self._file.close()

@@ -15,13 +15,14 @@ from headworks.errors import Corrupt, NotFound, Refused
 from headworks.foundation.sizes import pluralize
 from headworks.history.changes.edits import retyped_days
 from headworks.history.changes.reconciling import RANK
-from headworks.history.changes.workspace import ROW, SQL_TIME, Workspace
-from headworks.history.database import identifier
+from headworks.history.changes.side_effects import read_side_effects
+from headworks.history.changes.workspace import SQL_TIME, Workspace
+from headworks.history.database import ROW, identifier
 from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.file_index import unreadable
 from headworks.history.files.file_names import DAY_MS, day_of, day_period
 from headworks.history.files.journal import Action, Correction, Journal, undo_directory
-from headworks.history.files.loaded_timings import without_period
+from headworks.history.files.loaded_timings import reverted
 from headworks.history.files.parquet_columns import TIME, arrow_type_of
 from headworks.history.files.row_groups import within
 from headworks.history.files.storage import DirectoryStorage
@@ -103,10 +104,12 @@ class Undo:
             )
         if missing:
             workspace.warnings.append(f"the undo omits {pluralize(missing, 'row')} of expired days")
-        if correction.action == "load" and correction.added > correction.removed:
-            keys = {key for rows in workspace.removed for key in rows["key"].unique().to_pylist()}
-            loaded = range(correction.start_ms, correction.end_ms)
-            workspace.timings = without_period(workspace.timings, keys, loaded)
+        effects = read_side_effects(sets.directory, correction)
+        workspace.timings = reverted(workspace.timings, effects.timings)
+        workspace.states.undo(effects.states)
+        if missing:  # some of the rows that stay corrected may have become states
+            keys = {*workspace.removed.record_keys(), *workspace.added.record_keys(), *effects.states.keys}
+            workspace.states.discard(keys, correction.end_ms)
         for altered, _ in retyped_days(workspace):
             if workspace.database.first(f"select 1 {altered}"):
                 raise Refused("later readings do not fit the former type", hint="convert them with --retype instead")

@@ -13,7 +13,8 @@ import pyarrow.compute as pc
 from headworks.errors import Corrupt
 from headworks.history.changes.columns import ArchiveColumns
 from headworks.history.changes.row_spool import RowSpool
-from headworks.history.database import CHUNK_BYTES, FETCHED_CELLS, RowDatabase, identifier
+from headworks.history.changes.states import StateEditor
+from headworks.history.database import CHUNK_BYTES, FETCHED_CELLS, ROW_COLUMN, RowDatabase
 from headworks.history.files.day_files import day_numbers
 from headworks.history.files.external_sort import regrouped
 from headworks.history.files.file_names import DAY_MAX, DAY_MS, day_of, day_period
@@ -22,9 +23,7 @@ from headworks.history.files.storage import StoredFile
 from headworks.history.snapshot import ArchiveSnapshot
 
 SQL_TIME = range(-9 * 10**15, 9 * 10**15)  # DuckDB counts microseconds in 64 bits
-ROW_COLUMN = "headworks.row"  # of the table `stored`: a serial number of the row group, then the row's index in it
-ROW = identifier(ROW_COLUMN)
-_INDEX_BITS = 32
+_INDEX_BITS = 32  # `ROW_COLUMN` has a serial number of the row group, then the row's index in it
 Progress = Callable[[str], object]
 
 
@@ -45,6 +44,7 @@ class Workspace:
         self.skipped = 0
         self.filled = list[tuple[int, int]]()  # see `Correction`
         self.timings = snapshot.journal.timings  # as the change leaves them
+        self.states = StateEditor(snapshot.storage, self.database, self.columns)
         self.warnings = list[str]()
         self._removed_ids = self.new_spool()  # by the serial number of their group
         self._serials = defaultdict[StoredFile, dict[int, int]](dict)  # by the group's number in the file

@@ -7,8 +7,9 @@ origin.py          the topic that a file is a copy of; `writers.py`: the stage t
 due_files.py       the files to expire or merge; `expiry_mark.py` records how far retention has deleted
 merging.py         merges files, using `external_sort.py` and `day_files.py`; `lineage.py` records which were merged
 journal.py         lists loads and corrections; `handshake.py` coordinates them with the stage
-loaded_timings.py  the intervals of loaded keys, which the journal stores
+loaded_timings.py  the intervals of loaded signals, which the journal stores
 last_states.py     the last rows of each key that retention has deleted
 invalid_rows.py    finds invalid readings among rows; `series_keys.py` identifies their series
+copies.py          the rows that are separate events although they are equal
 rewrite.py         replaces several files atomically
 """

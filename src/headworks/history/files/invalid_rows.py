@@ -76,8 +76,12 @@ def has_header(rows: pa.Table, name: str, value: str | None = None) -> pa.Array:
     """Whether each row's record had this header, with any value or the given one."""
     if "headers" not in rows.column_names or rows["headers"].type != pa.string():
         return pa.repeat(False, len(rows))
-    member = f'"{name}":' if value is None else f'"{name}":"{value}"'
-    return pc.match_substring(rows["headers"], member).fill_null(False)
+    return pc.match_substring(rows["headers"], header_member(name, value)).fill_null(False)
+
+
+def header_member(name: str, value: str | None = None) -> str:
+    """The text by which the column `headers` shows a header."""
+    return f'"{name}":' if value is None else f'"{name}":"{value}"'
 
 
 def _quality_column(rows: pa.Table) -> pa.ChunkedArray | None:

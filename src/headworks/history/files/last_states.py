@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
+from typing import NamedTuple
 
 import msgspec
 import pyarrow as pa
@@ -35,14 +36,45 @@ class _Stored(msgspec.Struct):
     tables: list[bytes]
 
 
-def read_last_states(storage: Storage, expired_ms: int) -> list[pa.Table] | None:
+class LastStates(NamedTuple):
+    """The content of the file; see `_Stored`."""
+
+    before_ms: int
+    tables: list[pa.Table]
+
+    def encoded(self) -> bytes:
+        """The file."""
+        return msgspec.msgpack.encode(_Stored(self.before_ms, encoded_tables(self.tables)))
+
+
+def encoded_tables(tables: Iterable[pa.Table]) -> list[bytes]:
+    """A Parquet file for each."""
+    contents = list[bytes]()
+    for rows in tables:
+        pq.write_table(rows, file := pa.BufferOutputStream(), compression="zstd")
+        contents.append(file.getvalue().to_pybytes())
+    return contents
+
+
+def decoded_tables(contents: Iterable[bytes]) -> list[pa.Table]:
+    """The inverse of `encoded_tables`."""
+    return [pq.read_table(pa.BufferReader(content), use_threads=False) for content in contents]
+
+
+def stored_states(storage: Storage, expired_ms: int) -> LastStates | None:
     """None if they are missing or damaged, or if an older version has since deleted rows without updating them."""
     try:
         stored = msgspec.msgpack.decode(storage.read_states(), type=_Stored)
-        tables = [pq.read_table(pa.BufferReader(content), use_threads=False) for content in stored.tables]
+        tables = decoded_tables(stored.tables)
     except (ValueError, pa.ArrowException):
         return None
-    return tables if stored.before_ms >= expired_ms else None
+    return LastStates(stored.before_ms, tables) if stored.before_ms >= expired_ms else None
+
+
+def read_last_states(storage: Storage, expired_ms: int) -> list[pa.Table] | None:
+    """The tables of `stored_states`."""
+    states = stored_states(storage, expired_ms)
+    return None if states is None else states.tables
 
 
 def update_last_states(
@@ -59,11 +91,7 @@ def update_last_states(
             on_progress()
             if len(readings := rows.filter(pc.invert(is_retained(rows)))):
                 kept = _last_rows(_with(kept, readings))
-    contents = list[bytes]()
-    for rows in kept:
-        pq.write_table(rows, file := pa.BufferOutputStream(), compression="zstd")
-        contents.append(file.getvalue().to_pybytes())
-    storage.write_states(msgspec.msgpack.encode(_Stored(before_ms, contents)))
+    storage.write_states(LastStates(before_ms, kept).encoded())
 
 
 def _with(tables: list[pa.Table], rows: pa.Table) -> list[pa.Table]:

@@ -78,7 +78,7 @@ class DirectoryStorage:
         self.directory, self.prefix = directory, prefix
         self._index = directory / f"{ARCHIVE_INDEX}{prefix}"
         self._expiry = directory / f".{prefix}.expired"
-        self._states = directory / f".{prefix}.states"
+        self.states_path = directory / f".{prefix}.states"
 
     def reading(self) -> AbstractContextManager[object]:
         return locked(self.directory, shared=True)
@@ -135,11 +135,11 @@ class DirectoryStorage:
 
     def read_states(self) -> bytes:
         with suppress(FileNotFoundError):
-            return self._states.read_bytes()
+            return self.read_hidden(self.states_path.name)
         return b""
 
     def write_states(self, data: bytes) -> None:
-        files.replace(self._states, data, durable=True, mode=0o666, shared=True)
+        files.replace(self.states_path, data, durable=True, mode=0o666, shared=True)
 
     def delete(self, file: StoredFile) -> None:
         os.unlink(file.location)

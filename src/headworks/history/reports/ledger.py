@@ -56,9 +56,13 @@ class Ledger:
 
     def was_steady(self, key: str) -> bool:
         """Whether a device may have had a value when the history begins, from a reading that has expired."""
-        timeline = self._summaries.timeline(key)
-        is_held = any(self.has(number, key) for number, item in enumerate(self._measures) if _holds_values(item))
-        return bool(self._expired_ms) and is_held and timeline.is_steady_at(self._expired_ms)
+        return any(self._was_steady(number, key) for number in range(len(self._measures)))
+
+    def _was_steady(self, number: int, key: str) -> bool:
+        measure = self._measures[number]
+        if not (self._expired_ms and _holds_values(measure) and self.has(number, key)):
+            return False
+        return self._summaries.timeline(measure, key).is_steady_at(self._expired_ms)
 
     def _with_series(self, summary: Summary) -> Iterator[tuple[_AnySeries, Run]]:
         for number, runs in enumerate(summary):
@@ -85,7 +89,7 @@ class Ledger:
         if series:
             self._key_periods += len(self._grid.cell_of)
             _check_size(self._key_periods, KEY_PERIODS_MAX, "combinations of key, measure and period")
-            if _holds_values(self._measures[number]) and self.was_steady(key):
+            if self._was_steady(number, key):
                 series.expect_from(self._expired_ms)
         self.series[number][key] = series
         return series
@@ -98,7 +102,7 @@ class Ledger:
                 continue
             totals_for = partial(self._totals_for, number, name, labels, {})
             membership = Membership(name, name in self.grouping.listed, totals_for, self._summaries.is_polled(name))
-            arguments = measure, grid, membership, self._summaries.timeline(key)
+            arguments = measure, grid, membership, self._summaries.timeline(measure, key)
             if measure.kind == "increase":
                 yield CounterSeries(*arguments, partial(self._summaries.readings_of, number))
             else:

@@ -21,17 +21,11 @@ import pyarrow.parquet as pq
 
 from headworks.errors import Refused
 from headworks.history.database import CHUNK_BYTES, RowDatabase, expression, identifier, names_in
+from headworks.history.files.copies import is_never_copy
 from headworks.history.files.day_files import ORDER, day_numbers
 from headworks.history.files.external_sort import FAN_IN, merged_runs, regrouped, sorted_tables
 from headworks.history.files.file_names import DAY_MS
-from headworks.history.files.invalid_rows import (
-    has_header,
-    has_invalid,
-    has_quality,
-    is_retained,
-    is_void,
-    trace_columns,
-)
+from headworks.history.files.invalid_rows import has_invalid, has_quality, is_retained, is_void, trace_columns
 from headworks.history.files.row_groups import ANY_KEY, row_groups, within
 from headworks.history.files.series_keys import origins, series_keys
 from headworks.history.files.storage import StoredFile
@@ -39,10 +33,9 @@ from headworks.history.snapshot import ArchiveSnapshot
 from headworks.model.cluster.origin import NODE_LABEL
 from headworks.model.history.reports import MeasureSpec
 from headworks.model.signals.validity import QUALITY
-from headworks.records.event_order import QUEUED_HEADER
 
 LABELS = "labels"  # the column with a JSON array of the label fields; those of the measures are numbered
-UNCERTAIN, QUEUED, RETAINED = "uncertain", "queued", "retained"
+UNCERTAIN, NEVER_COPY, RETAINED = "uncertain", "never copy", "retained"
 _ORIGIN, _BAD, _VOID = "headworks.origin", "headworks.bad", "headworks.void"
 _VOLATILE = re.compile(r"now|today|ago|random|uuid(v[47])?|(gen_random|current|get_current|transaction)_.*")
 
@@ -154,7 +147,7 @@ class Readings:
         self.fields = {name.lower() for name in label_fields if name != NODE_LABEL}
         self._null_marking_keys = pa.array(null_marking_keys, pa.string())
         self._selects = list[str]()
-        self._measured = list[set[str]]()  # the columns of each measure
+        self.measured = dict[MeasureSpec, frozenset[str]]()  # the columns of each measure
         for number, measure in enumerate(measures):
             try:
                 columns, functions = names_in(measure.expression)
@@ -164,7 +157,7 @@ class Readings:
             if volatile := list(filter(_VOLATILE.fullmatch, functions)):
                 raise _invalid(measure, Refused(f"`{min(volatile)}` would change the cells with each request"))
             self._selects.append(f"{value} as {identifier(str(number))}")
-            self._measured.append(columns)
+            self.measured[measure] = frozenset(columns)
             self.fields |= columns
         if label_fields:
             self._selects.append(f"json_array({', '.join(map(_label_sql, label_fields))})::varchar as {LABELS}")
@@ -196,11 +189,12 @@ class Readings:
             columns = {name: rows[name] for name in stored if name.lower() in used}
             columns |= {name: pa.nulls(len(rows)) for name in absent}
             columns |= {_BAD: has_quality(rows, "bad"), _VOID: is_void(rows, self._null_marking_keys)}
-            columns |= {_invalid_column(at): has_invalid(rows, names) for at, names in enumerate(self._measured)}
+            for number, measure in enumerate(self._measures):
+                columns[_invalid_column(number)] = has_invalid(rows, self.measured[measure])
             if self._has_node_label:
                 columns[_ORIGIN] = origins(rows)
             values = self._evaluated(pa.table(columns)).append_column(UNCERTAIN, has_quality(rows, "uncertain"))
-            values = values.append_column(QUEUED, has_header(rows, QUEUED_HEADER))
+            values = values.append_column(NEVER_COPY, is_never_copy(rows))
             values = values.append_column(RETAINED, is_retained(rows))
             values = values.add_column(0, "time", rows["time"].cast(pa.int64()))
             yield values.add_column(0, "key", series_keys(rows, per_node=self.per_node))

@@ -26,7 +26,7 @@ from headworks.history.reports.lifetimes import centre_offset_ms, run_gap_ms_max
 from headworks.history.reports.periods import MINUTE_MS
 from headworks.history.reports.readings import (
     LABELS,
-    QUEUED,
+    NEVER_COPY,
     RETAINED,
     UNCERTAIN,
     KeyFilter,
@@ -97,9 +97,10 @@ class Summaries:
         self._timelines, self._polled_keys = timelines, frozenset(timelines.null_marking_keys)
         self._values_of = lru_cache(REREAD_DAYS_MAX)(self._read_key)
 
-    def timeline(self, series_key: str) -> Timeline:
-        """The outages and timings of a series."""
-        return self._timelines.of(record_key(series_key), origin_of(series_key) if self._readings.per_node else None)
+    def timeline(self, measure: MeasureSpec, series_key: str) -> Timeline:
+        """The outages and timings of the fields that a measure reads from a series."""
+        origin = origin_of(series_key) if self._readings.per_node else None
+        return self._timelines.of(record_key(series_key), origin, self._readings.measured[measure])
 
     def is_polled(self, key: str) -> bool:
         """Whether a device's failed readings have all its fields, as nulls."""
@@ -121,7 +122,7 @@ class Summaries:
         of_timeline = cache(partial(_dividers, span, edges))
 
         def dividers(measure: MeasureSpec, series_key: str) -> _Dividers:
-            return of_timeline(measure, self.timeline(series_key))
+            return of_timeline(measure, self.timeline(measure, series_key))
 
         for rows in self._readings.of(self._days.sources(day), self._keys):
             summary = _summarize(rows, self._measures, _slots(rows["time"].combine_chunks(), span, edges), dividers)
@@ -188,7 +189,7 @@ def _dividers(day: range, edges: Sequence[int], measure: MeasureSpec, timeline: 
 def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], slots: pa.Array, dividers: _DividersOf) -> Summary:
     keys, times = rows["key"].combine_chunks(), rows["time"].combine_chunks()
     common = {"key": keys, "time": times, "key_number": _numbered(_changes(keys)), "slot": slots}
-    common |= {name: rows[name].combine_chunks() for name in (UNCERTAIN, QUEUED, RETAINED)}
+    common |= {name: rows[name].combine_chunks() for name in (UNCERTAIN, NEVER_COPY, RETAINED)}
     if LABELS in rows.column_names:
         common[LABELS] = rows[LABELS].combine_chunks()
     instants = pc.or_(_changes(common["key_number"]), _changes(times))
@@ -262,16 +263,13 @@ def _runs(columns: dict[str, pa.Array], measure: MeasureSpec, dividers: _Divider
 
 
 def _doubts(columns: dict[str, pa.Array], before: pa.Array, elapsed_ms: pa.Array, measure: MeasureSpec) -> pa.Array:
-    """The position of each reading's `Doubt`. An event is repeated if its time and value are.
-
-    The messages that a broker has queued all get the time at which they arrive, so they are exempt.
-    """
+    """The position of each reading's `Doubt`. An event is repeated if its time and value are; see `copies.py`."""
     values = columns["value"]
     doubts = pc.if_else(columns["foreign"], pa.scalar(3, pa.int8()), columns[UNCERTAIN].cast(pa.int8()))
     doubts = pc.if_else(columns[RETAINED], pa.scalar(4, pa.int8()), doubts)
     if not measure.counts_events:
         return doubts
-    is_repeated = pc.and_not(pc.equal(elapsed_ms, 0), pc.or_(_changes(columns["key_number"]), columns[QUEUED]))
+    is_repeated = pc.and_not(pc.equal(elapsed_ms, 0), pc.or_(_changes(columns["key_number"]), columns[NEVER_COPY]))
     is_repeated = pc.and_not(is_repeated, pc.is_nan(values))
     if not measure.interval_s:
         is_repeated = pc.and_(is_repeated, pc.and_(pc.equal(values, before), pc.not_equal(values, 0.0)))

@@ -56,6 +56,7 @@ class CollectingSource(msgspec.Struct, omit_defaults=True):
     marks_nulls: bool = False
     origin: str = ""  # the edge node that runs it
     is_load: bool = False
+    fields: list[str] = []  # those that a load contained, in lower case
 
 
 class CollectingSources(msgspec.Struct):

@@ -17,6 +17,7 @@ from headworks.model.signals.device_values import PLACEHOLDERS
 
 QUALITY = "quality"  # the field that rates the other fields of its record
 QUALITY_NAMES = (QUALITY, "Quality", "QUALITY")
+NON_SIGNALS = frozenset(["key", "time", "headers", QUALITY])  # columns that have no kind of their own
 QUALITY_HEADER = "hw-quality"  # `bad` or `uncertain`, if a stage has dropped that field
 INVALID_HEADER = "hw-invalid"  # lists the fields that are null because their value was invalid, as a JSON array
 Quality = Literal["good", "uncertain", "bad"]
@@ -27,20 +28,21 @@ Recovery = Literal["none", "values", "history"]
 
 # A word may be followed by a cause, as in `BadNotConnected`, `Bad_Stale` and `bad (timeout)`, but not in `badge`.
 _CAUSE = r"([^a-z].*)?"
+_PREFIX = "(opc.?quality.?)?"  # of the constants of OPC DA
 _BAD_WORDS = (
-    "bad|invalid|error|fault|failed|stale|offline"
-    "|not.?connected|out.?of.?service|last.?known.?value|waiting.?for.?initial.?data"  # the names in OPC DA
+    "bad|invalid|error|fault|failed|stale|offline|nok|not.?(good|ok)"
+    "|not.?connected|out.?of.?service|last.?known(.?value)?|waiting.?for.?initial.?data"  # the names in OPC DA
     "|(comm|communication|device|sensor).?fail(ure)?|config(uration)?.?error"
 )
 _UNCERTAIN_WORDS = (
     "uncertain|questionable|suspect|doubtful"
-    "|last.?usable.?value|sensor.?not.?accurate|sub.?normal|(eu|egu|engineering).?(units.?)?exceeded"
+    "|last.?usable(.?value)?|sensor.?not.?accurate|sub.?normal|(eu|egu|engineering).?(units.?)?exceeded"
 )
 # What devices and historians write in place of a value while they have none. In lower case.
 OUTAGE_MARKERS = PLACEHOLDERS | {"bad", "bad input", "comm fail", "i/o timeout", "intf shut", "no data", "scan off"}
-BAD_PATTERN = rf"^\s*(?i:{_BAD_WORDS}){_CAUSE}$"  # also valid in Arrow
+BAD_PATTERN = rf"^\s*(?i:{_PREFIX}({_BAD_WORDS})){_CAUSE}$"  # also valid in Arrow
 _BAD = re.compile(BAD_PATTERN)
-_UNCERTAIN = re.compile(rf"\s*(?i:{_UNCERTAIN_WORDS}){_CAUSE}$")
+_UNCERTAIN = re.compile(rf"\s*(?i:{_PREFIX}({_UNCERTAIN_WORDS})){_CAUSE}$")
 _QUALITY_CHARS_MAX = 200
 _Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e10)]
 

@@ -30,8 +30,8 @@ def read(content, **options):
     file = io.BytesIO(content.encode() if isinstance(content, str) else content)
     file.name = "export"
     csv = CsvOptions(**{name: options.pop(name) for name in CsvOptions._fields if name in options})
-    tables = Exports([file], ExportOptions(csv, **options), BERLIN, lambda _: None).read(pa.schema([]))
-    rows = [row for table in tables for row in rows_of(table)]
+    files = Exports([file], ExportOptions(csv, **options), BERLIN, lambda _: None).read(pa.schema([]))
+    rows = [row for tables in files for table in tables for row in rows_of(table)]
     items = [(row["key"], row["time"], *item) for row in rows for item in list(row.items())[2:]]
     return [cell for cell in items if cell[2] != "headers" and cell[3] is not None]
 
