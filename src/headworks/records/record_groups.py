@@ -6,12 +6,23 @@ Read next: `RecordQuery.scan` in `sql/record_query.py`.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
-from itertools import compress
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain, compress
+from operator import itemgetter
 from typing import Any, NamedTuple
 
-from headworks.records.typed_records import decode_fields, raw_types
+from headworks.records.record_runs import RUN_RECORDS_MIN, runs_of
+from headworks.records.sql.statements import depends_on_order
+from headworks.records.typed_records import decode_columns, decode_fields, raw_types
 from headworks.streams.log.record_batch import Record
+
+_Names = tuple[str, ...] | None  # of the fields of a JSON object
+_Shape = tuple[bytes | None, _Names]
+_Part = list[Sequence[Any]]  # rows, each with the index, the record and its fields; or `_Columns`
+
+
+class _Columns(list[Sequence[Any]]):
+    """The indexes, the records, and the values of each field."""
 
 
 class RecordGroup(NamedTuple):
@@ -71,20 +82,40 @@ def has_exact_fractions(header: bytes | None) -> bool:
 
 
 def grouped(records: Sequence[Record]) -> list[RecordGroup]:
-    """Decode and group all records except tombstones."""
-    rows = defaultdict[tuple[bytes | None, tuple[str, ...] | None], list[tuple[Any, ...]]](list)
-    header, is_exact = None, False
-    for index, record in enumerate(records):
-        if (declared := raw_types(record) if record.headers else None) != header:
-            header = declared
-            is_exact = has_exact_fractions(header)
+    """Decode and group all records except tombstones. A group may ignore a harmless difference in field order."""
+    parts = defaultdict[_Shape, list[_Part]](list)
+    start = 0
+    for run in runs_of(records):
+        header = raw_types(run[0])
+        if len(run) >= RUN_RECORDS_MIN and (fields := _columns_of_run(run, header)) is not None:
+            parts[header, tuple(fields)].append(_Columns([range(start, start + len(run)), run, *fields.values()]))
+        else:
+            for names, row in _rows(run, start, has_exact_fractions(header)):
+                members = parts[header, names]
+                if not members or type(members[-1]) is _Columns:
+                    members.append([])
+                members[-1].append(row)
+        start += len(run)
+    return [_group(*shape, members) for shape, members in parts.items()]
+
+
+def _columns_of_run(run: Sequence[Record], header: bytes | None) -> dict[str, list[Any]] | None:
+    if has_exact_fractions(header) or (sample := decode_fields(run[0].value)) is None or depends_on_order(sample):
+        return None
+    columns = decode_columns(list(map(itemgetter(1), run)), sample, tuple(sample))
+    return None if columns is None else dict(zip(sample, columns, strict=True))
+
+
+def _rows(run: Sequence[Record], start: int, is_exact: bool) -> Iterator[tuple[_Names, tuple[Any, ...]]]:
+    for index, record in enumerate(run, start):
         if (fields := decode_fields(record.value, decimals=is_exact)) is not None:
-            rows[header, tuple(fields)].append((index, record, *fields.values()))
+            yield tuple(fields), (index, record, *fields.values())
         elif record.value is not None:
-            rows[header, None].append((index, record))
-    groups = []
-    for (header, names), members in rows.items():
-        indexes, originals, *columns = zip(*members, strict=True)
-        by_name = None if names is None else dict(zip(names, columns, strict=True))
-        groups.append(RecordGroup(header, indexes, originals, by_name))
-    return groups
+            yield None, (index, record)
+
+
+def _group(header: bytes | None, names: _Names, parts: Sequence[_Part]) -> RecordGroup:
+    by_column = [part if type(part) is _Columns else list(zip(*part, strict=True)) for part in parts]
+    joined = by_column[0] if len(parts) == 1 else [list(chain(*pieces)) for pieces in zip(*by_column, strict=True)]
+    indexes, records, *columns = joined
+    return RecordGroup(header, indexes, records, None if names is None else dict(zip(names, columns, strict=True)))

@@ -35,6 +35,8 @@ CACHED_HEADERS_MAX, CACHED_DECODERS_MAX = 500, 32
 _SCALAR = str | int | float | bool | None
 _C_LITERAL = re.compile(rb'"(?:[^"\\]|\\.)*+"?|(-?\b(?:nan|ovf)\b)|(-?)\b(inf(?:inity)?)\b', re.IGNORECASE | re.DOTALL)
 DOUBLE_DIGITS = 15  # a double preserves any number with this many digits
+_NUMERALS = bytes.maketrans(b"123456789.E", b"0000000000e")
+_LONG_NUMBER, _TINY_NUMBER = b"0" * (DOUBLE_DIGITS + 1), b"e-000"  # after `_NUMERALS`
 
 
 def types_header(types: FieldTypes) -> Headers:
@@ -88,6 +90,7 @@ def _fraction(text: str) -> float | Decimal:
 
 decode_exact = msgspec.json.Decoder(float_hook=_fraction).decode
 _encode = msgspec.json.Encoder(decimal_format="number").encode
+_encode_lines = msgspec.json.Encoder().encode_lines
 _decode_decimals = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
@@ -140,19 +143,35 @@ def decode_columns(values: Sequence[Any], sample: Mapping[str, Any], names: Sequ
     try:
         if max(map(len, values)) > 2 * DEPTH_MAX and any(v.count(b"{") + v.count(b"[") > DEPTH_MAX for v in values):
             return None
-        rows = list(map(_struct_decoder(fields := tuple(sample), exact), values))
+        rows = _decode_rows(values, fields := tuple(sample), exact)
     except (msgspec.DecodeError, TypeError, ValueError, ArithmeticError, RecursionError):
         return None
     return [list(map(attrgetter(f"field_{fields.index(name)}"), rows)) for name in names]
 
 
+def _decode_rows(values: Sequence[bytes], fields: tuple[str, ...], exact: frozenset[str]) -> list[Any]:
+    """`_fraction` costs more than all the rest, and returns a double unless that would lose digits.
+
+    It loses none if no number is long or tiny, or if the doubles encode to the same text again.
+    """
+    decode_doubles, decode_fractions = _struct_decoders(fields, exact)
+    text = b"\n".join(values)
+    numerals = text.translate(_NUMERALS)
+    if not exact or (_LONG_NUMBER not in numerals and _TINY_NUMBER not in numerals):
+        return list(map(decode_doubles, values))
+    is_canonical = text.startswith(_encode(decode_doubles(values[0])))  # otherwise the attempt would be wasted
+    if is_canonical and _encode_lines(rows := list(map(decode_doubles, values)))[:-1] == text:
+        return rows
+    return list(map(decode_fractions, values))
+
+
 @lru_cache(maxsize=CACHED_DECODERS_MAX)
-def _struct_decoder(fields: tuple[str, ...], exact: frozenset[str]) -> Callable[[bytes], Any]:
-    """The fields that are not `exact` are validated, but their fractions skip `_fraction`."""
+def _struct_decoders(fields: tuple[str, ...], exact: frozenset[str]) -> tuple[Callable[[bytes], Any], ...]:
+    """One without `_fraction`, and one that applies it to the `exact` fields. The others are only validated."""
     names = {f"field_{index}": name for index, name in enumerate(fields)}
     types: list[Any] = [(attribute, Any if name in exact else _SCALAR) for attribute, name in names.items()]
     row = msgspec.defstruct("Row", types, rename=names, forbid_unknown_fields=True, gc=False)
-    return msgspec.json.Decoder(row, float_hook=_fraction).decode
+    return msgspec.json.Decoder(row).decode, msgspec.json.Decoder(row, float_hook=_fraction).decode
 
 
 def repaired_json(value: bytes, quote: bytes = b"") -> bytes:

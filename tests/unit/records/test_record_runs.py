@@ -1,23 +1,26 @@
-"""Windows and archives have the same results whether they read records by column or one by one."""
+"""Windows, archives and rules have the same results whether they read records by column or one by one."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from itertools import chain
 from random import Random
 from typing import Any
 
 import pyarrow as pa
 import pytest
 
-from headworks.history.files import column_values, parquet_columns
+from headworks.history.files import column_values, original_files, parquet_columns
 from headworks.history.files.parquet_columns import Columns
 from headworks.model.records.field_types import FieldType, coerce
-from headworks.records import record_runs
+from headworks.records import record_groups, record_runs
+from headworks.records.packed_records import pack_records, unpack_records
 from headworks.records.record_runs import runs_of
-from headworks.records.sql import rows, window_query
+from headworks.records.sql import results, rows, window_query
+from headworks.records.sql.statements import columns_of
 from headworks.records.sql.window_query import WindowQuery
-from headworks.records.typed_records import decode_columns
+from headworks.records.typed_records import decode_columns, decode_fields
 from headworks.streams.log.record_batch import Record
 from support.differential.batches import WINDOW_QUERIES, batch
 from support.sizes import FIRST_SEED, size
@@ -48,11 +51,15 @@ def compare_paths(monkeypatch: pytest.MonkeyPatch, outcome_of: Callable[[Random]
 
     monkeypatch.setattr(rows, "decode_columns", counting)
     monkeypatch.setattr(column_values, "decode_columns", counting)
+    monkeypatch.setattr(column_values, "GAP_RECORDS_MIN", 10)
+    monkeypatch.setattr(window_query, "INSERT_STATEMENT_ROWS", (7, 1))
     for seed in range(FIRST_SEED, FIRST_SEED + rounds):
         by_column = outcome_of(Random(seed))
         with monkeypatch.context() as patch:
             patch.setattr(window_query, "RUN_RECORDS_MIN", sys.maxsize)
             patch.setattr(column_values, "RUN_RECORDS_MIN", sys.maxsize)
+            patch.setattr(results, "RUN_RECORDS_MIN", sys.maxsize)
+            patch.setattr(window_query, "INSERT_STATEMENT_ROWS", (1,))
             patch.setattr(parquet_columns, "_timestamps", each_timestamp)
             assert by_column == outcome_of(Random(seed)), f"TEST_SEED={seed}"
     return sum(columns is not None for columns in decoded)
@@ -82,6 +89,58 @@ def test_archives_have_the_tables_of_the_row_path(monkeypatch: pytest.MonkeyPatc
         return [contents, columns.placeholders, columns.mixed, columns.separated]
 
     assert compare_paths(monkeypatch, outcome_of, 3 * ROUNDS)
+
+
+def test_groups_have_the_fields_of_the_row_path(monkeypatch: pytest.MonkeyPatch) -> None:
+    def rows_of(records: list[Record]) -> list[Any]:
+        groups = record_groups.grouped(records)
+        assert all(list(group.indexes) == sorted(group.indexes) for group in groups)
+        return sorted(
+            (index, record, group.header, group.fields and fields_of(group, number))
+            for group in groups
+            for number, (index, record) in enumerate(zip(group.indexes, group.records, strict=True))
+        )
+
+    def fields_of(group: record_groups.RecordGroup, number: int) -> dict[str, str]:
+        pairs = zip(columns_of(group.fields), group.fields.values(), strict=True)
+        return {column: repr(values[number]) for column, values in pairs}
+
+    for seed in range(FIRST_SEED, FIRST_SEED + 10 * ROUNDS):
+        by_column = rows_of(records := records_of(Random(seed)))
+        with monkeypatch.context() as patch:
+            patch.setattr(record_groups, "RUN_RECORDS_MIN", sys.maxsize)
+            assert by_column == rows_of(records), f"TEST_SEED={seed}"
+
+
+def test_fractions_keep_every_digit_when_decoded_by_column() -> None:
+    chance = Random(FIRST_SEED)
+
+    def literal() -> str:
+        digits = str(chance.randrange(10 ** chance.choice((3, 14, 15, 16, 17, 25))))
+        point = chance.randint(1, len(digits))
+        exponent = chance.choice(("", "", "", "e5", "E-99", "e-310", "E-0330", "e+280"))
+        spelt = f"{digits[:point]}.{digits[point:]}".removesuffix(".") + exponent
+        return chance.choice((spelt, spelt, repr(chance.random()), f"[{spelt}]"))
+
+    for _ in range(200 * ROUNDS):
+        values = [b'{"a":%s%s}' % (chance.choice((b"", b"", b" ")), literal().encode()) for _ in range(2)]
+        expected = [decode_fields(value)["a"] for value in values]
+        assert repr(decode_columns(values, {"a": 0}, ["a"])) == repr([expected]), values
+
+
+def test_row_groups_do_not_depend_on_the_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(original_files, "GROUP_RECORDS_MAX", 20)
+    monkeypatch.setattr(original_files, "GROUP_BYTES_MAX", 600)
+    for seed in range(FIRST_SEED, FIRST_SEED + ROUNDS):
+        chance, singly, together = Random(seed), original_files.RecordBuffer(), original_files.RecordBuffer()
+        batches = [records_of(chance) for _ in range(3)]
+        for records in batches:
+            assert unpack_records(pack_records(records)) == records
+            together.add(records)
+            for record in records:
+                singly.add([record])
+        assert list(together.groups()) == list(singly.groups()), f"TEST_SEED={seed}"
+        assert list(chain(*together.groups())) == list(chain(*batches))
 
 
 def test_runs_keep_the_order_and_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,7 @@ Read next: `parquet_columns.py`, which names the columns and chooses their types
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 from headworks.model.records.field_types import FieldType, FieldTypes
@@ -17,7 +18,15 @@ from headworks.records.sql.statements import ALONE
 from headworks.records.typed_records import declared_types, decode_columns, decode_fields, encode_exact
 from headworks.streams.log.record_batch import Record
 
+GAP_RECORDS_MIN = 128  # a shorter gap in a column is cheaper to fill with None
 _Row = dict[str, Any]
+
+
+class SparseColumn(NamedTuple):
+    """The values of the records in `spans`. All other records lack the field."""
+
+    values: list[Any]
+    spans: list[range]
 
 
 class _Run(NamedTuple):
@@ -46,11 +55,23 @@ class ColumnValues:
         """The value in each record, or None."""
         values: list[Any] = []
         for part in self._parts:
-            if isinstance(part, _Run):
-                values += part.columns.get(name) or [None] * part.length
-            else:
-                values += [row.get(name) for row in part]
+            values += _values_in(part, name)
         return values
+
+    def sparse_column(self, name: str) -> SparseColumn:
+        """`column` without its long gaps. In a topic with several sources, these make up most of each column."""
+        values, spans = list[Any](), list[range]()
+        end = 0
+        for part in self._parts:
+            start, end = end, end + (part.length if isinstance(part, _Run) else len(part))
+            if isinstance(part, _Run) and name not in part.columns:
+                continue
+            if spans and start - spans[-1].stop < GAP_RECORDS_MIN:
+                values += [None] * (start - spans[-1].stop)
+                start = spans.pop().start
+            values += _values_in(part, name)
+            spans.append(range(start, end))
+        return SparseColumn(values, spans)
 
     def _add(self, run: list[Record]) -> None:
         self._declare(declared_types(run[0]))
@@ -82,7 +103,7 @@ class ColumnValues:
         names = self._new_names(fields) or fields
         if any(name not in (field, f"value_{field}") for field, name in zip(fields, names, strict=True)):
             return None
-        columns = decode_columns([record.value for record in run], sample, fields)
+        columns = decode_columns(list(map(itemgetter(1), run)), sample, fields)
         return None if columns is None else dict(zip(names, columns, strict=True))
 
     def _row(self, record: Record, headers: str | None) -> _Row:
@@ -104,3 +125,9 @@ class ColumnValues:
             self.declared |= {name: None for name in names if name not in self.declared}
             names = self._renamed[fields] = [] if tuple(names) == fields else names
         return names
+
+
+def _values_in(part: _Run | list[_Row], name: str) -> list[Any]:
+    if isinstance(part, _Run):
+        return part.columns.get(name) or [None] * part.length
+    return [row.get(name) for row in part]

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
+from operator import itemgetter
 from typing import BinaryIO, NamedTuple
 
-import msgspec
+import cramjam
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.history.files.parquet_columns import Columns
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import stage_of_group
+from headworks.records.packed_records import pack_records, unpack_records
+from headworks.records.record_runs import RUN_RECORDS_MIN
 from headworks.streams.log.record_batch import Record
 
 RECORDS_MAX = 200_000  # of one file
@@ -25,25 +28,43 @@ class RecordBuffer:
 
     def __init__(self) -> None:
         self.count, self.size_bytes = 0, 0
-        self._packed: list[tuple[bytes, int]] = []  # with their uncompressed size
+        self._packed: list[bytes] = []
         self._group, self._group_bytes = list[Record](), 0
 
     def add(self, records: Sequence[Record]) -> None:
         """Append records."""
         self.count += len(records)
+        if len(records) >= RUN_RECORDS_MIN:
+            records = self._add_runs(records)
         for record in records:
             self._group.append(record)
             self._group_bytes += len(record.value or b"") + len(record.key or b"")
             if len(self._group) >= GROUP_RECORDS_MAX or self._group_bytes >= GROUP_BYTES_MAX:
-                data = msgspec.msgpack.encode(self._group)
-                self._packed.append((pa.compress(data, "zstd", asbytes=True), len(data)))
-                self.size_bytes += len(data)
-                self._group, self._group_bytes = [], 0
+                self._pack_group()
+
+    def _add_runs(self, records: Sequence[Record]) -> Sequence[Record]:
+        """Add many records at once. Returns the rest if a group is about to reach its size limit."""
+        start = 0
+        while run := records[start : start + GROUP_RECORDS_MAX - len(self._group)]:
+            if (size_bytes := self._group_bytes + _size_bytes(run)) >= GROUP_BYTES_MAX:
+                break
+            self._group += run
+            self._group_bytes = size_bytes
+            start += len(run)
+            if len(self._group) >= GROUP_RECORDS_MAX:
+                self._pack_group()
+        return records[start:]
+
+    def _pack_group(self) -> None:
+        data = pack_records(self._group)
+        self._packed.append(bytes(cramjam.zstd.compress(data, level=1)))
+        self.size_bytes += len(data)
+        self._group, self._group_bytes = [], 0
 
     def groups(self) -> Iterator[list[Record]]:
         """The records by row group."""
-        for data, size_bytes in self._packed:
-            yield msgspec.msgpack.decode(pa.decompress(data, size_bytes, "zstd", asbytes=True), type=list[Record])
+        for data in self._packed:
+            yield unpack_records(bytes(cramjam.zstd.decompress(data)))
         if self._group:
             yield self._group
 
@@ -62,6 +83,11 @@ class RecordBuffer:
                 if is_stable := table.schema.equals(first.schema, check_metadata=True):
                     writer.write_table(table)
         return bool(is_stable)
+
+
+def _size_bytes(records: Sequence[Record]) -> int:
+    """Of the keys and values."""
+    return sum(sum(map(len, filter(None, map(itemgetter(field), records)))) for field in (0, 1))
 
 
 class Head(NamedTuple):

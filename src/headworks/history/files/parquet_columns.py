@@ -9,17 +9,21 @@ Read next: `column_values.py`, `model/records/field_types.py`, and `odd_values.p
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from functools import reduce
+from itertools import chain
+from operator import itemgetter, or_
 from typing import Any, NamedTuple
 
 import msgspec
 import pyarrow as pa
 
 from headworks.errors import Refused
-from headworks.history.files.column_values import ColumnValues
+from headworks.history.files.column_values import ColumnValues, SparseColumn
 from headworks.history.files.odd_values import ODD_VALUES_OF, SUFFIX, split_odd_values
 from headworks.model.records.field_types import (
     BOOLEAN,
@@ -36,7 +40,7 @@ from headworks.model.records.field_types import (
 )
 from headworks.model.signals.device_values import is_placeholder
 from headworks.model.signals.validity import INVALID_HEADER, invalid_fields, invalid_header
-from headworks.records.sql.rows import text_or_bytes
+from headworks.records.sql.rows import texts_or_bytes
 from headworks.records.sql.statements import METADATA_COLUMNS
 from headworks.records.typed_records import decode_fields, field_text, raw_types
 from headworks.streams.log.record_batch import Record
@@ -108,11 +112,12 @@ class Columns:
 
     def _table(self, records: Sequence[Record], decoded: ColumnValues) -> pa.Table:
         declared = decoded.declared
-        keys = key_column(record.key for record in records)
-        arrays = {"key": keys, "time": pa.array([record.timestamp_ms for record in records], TIME)}
-        odd, marked = dict[str, list[Any]](), defaultdict[int, list[str]](list)
+        keys = key_column(map(itemgetter(0), records))
+        arrays = {"key": keys, "time": pa.array(list(map(itemgetter(3), records)), TIME)}
+        odd, marked = dict[str, SparseColumn](), defaultdict[int, list[str]](list)
         for name in dict.fromkeys([*self._columns, *declared]):
-            values = given = decoded.column(name)
+            given, spans = decoded.sparse_column(name)
+            values = given
             before = self._columns.get(name)
             if declared.get(name) is None and (before is None or before.type != TEXT) and str in map(type, values):
                 values = self._without_placeholders(name, values)
@@ -120,16 +125,17 @@ class Columns:
                 continue
             became_text = column[1].type == TEXT and (before is None or before.type != TEXT)
             if became_text and self._separates_odd_values:
-                values, odd[name] = split_odd_values(values, declared.get(name) or (before.type if before else None))
+                values, texts = split_odd_values(values, declared.get(name) or (before.type if before else None))
+                odd[name] = SparseColumn(texts, spans)
                 column = _column(values, before, declared.get(name)) or column
-            arrays[name], self._columns[name] = column
+            arrays[name], self._columns[name] = _with_gaps(column[0], spans, len(records)), column[1]
             if column[1].type == TEXT and not declared.get(name) and _NUMBERS.intersection(map(type, values)):
                 self.mixed.add(name)
-            for row in _nulled_placeholders(given, values):
+            for row in _nulled_placeholders(given, values, spans):
                 marked[row].append(name)
-        for name, values in odd.items():
+        for name, (values, spans) in odd.items():
             if any(value is not None for value in values):
-                arrays[self._text_column(name, arrays)] = _array(values, TEXT)
+                arrays[self._text_column(name, arrays)] = _with_gaps(_array(values, TEXT), spans, len(records))
         for row, names in _null_readings(records, arrays):
             marked[row] += names
         if marked:
@@ -176,21 +182,36 @@ class Columns:
         return names
 
 
-def _nulled_placeholders(given: list[Any], stored: list[Any]) -> list[int]:
+def _with_gaps(array: pa.Array, spans: Sequence[range], length: int) -> pa.Array:
+    """Put the values of a `SparseColumn` in their rows."""
+    if len(array) == length:
+        return array
+    pieces, taken, end = [], 0, 0
+    for span in spans:
+        pieces += [pa.nulls(span.start - end, array.type), array.slice(taken, len(span))]
+        taken += len(span)
+        end = span.stop
+    return pa.concat_arrays([*pieces, pa.nulls(length - end, array.type)])
+
+
+def _nulled_placeholders(given: list[Any], stored: list[Any], spans: Sequence[range]) -> list[int]:
     if stored is given:
         return []
-    return [row for row, value in enumerate(given) if stored[row] is None and is_placeholder(value)]
+    rows = zip(chain.from_iterable(spans), given, stored, strict=True)
+    return [row for row, value, result in rows if result is None and is_placeholder(value)]
 
 
 def _null_readings(records: Sequence[Record], arrays: dict[str, pa.Array]) -> Iterator[tuple[int, list[str]]]:
     """The rows and fields of a device's records that consist of nulls. A stage that declares types marks its own."""
     fields = [array for name, array in arrays.items() if name not in METADATA_COLUMNS]
-    if fields and all(array.null_count for array in fields):
-        presences = zip(*(array.is_valid().to_pylist() for array in fields), strict=True)
-        for row in (row for row, has_value in enumerate(map(any, presences)) if not has_value):
-            record = records[row]
-            if record.key and raw_types(record) is None and (names := list(decode_fields(record.value) or ())):
-                yield row, names
+    if not (fields and all(array.null_count for array in fields)):
+        return
+    has_value = reduce(or_, (int.from_bytes(array.buffers()[0], "little") for array in fields))  # a bit for each row
+    bits = f"{has_value:0{len(records)}b}"[::-1]
+    for match in re.finditer("0", bits[: len(records)]):
+        record = records[match.start()]
+        if record.key and raw_types(record) is None and (names := list(decode_fields(record.value) or ())):
+            yield match.start(), names
 
 
 def with_invalid(headers: list[str | None], marked: dict[int, list[str]]) -> list[str | None]:
@@ -228,7 +249,7 @@ def odd_columns(fields: Iterable[pa.Field]) -> dict[str, str]:
 
 def key_column(keys: Iterable[bytes | None]) -> pa.Array:
     """The keys of records, as a file stores them."""
-    return _array([text_or_bytes(key) for key in keys], TEXT)
+    return _array(texts_or_bytes(list(keys)), TEXT)
 
 
 def united_schema(schemas: Iterable[pa.Schema]) -> pa.Schema | None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import base64
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
 from decimal import ROUND_HALF_UP, Context, Decimal
@@ -27,6 +27,7 @@ from headworks.errors import Refused
 from headworks.model.records.field_types import BOOLEAN, FLOAT64, INT64, JSON, JSON_NULL, TEXT, FieldType, FieldTypes
 from headworks.model.records.wire_format import VALUE_ID_HEADER
 from headworks.model.signals.device_values import SECONDS_MAX, in_utc, seconds_of, stage_zone
+from headworks.records.record_runs import RUN_RECORDS_MIN
 from headworks.records.sql.expressions import UNKNOWN, Origin, result_origins
 from headworks.records.sql.rows import Batch, Layout, headers_column
 from headworks.records.sql.statements import ALONE, METADATA_COLUMNS
@@ -165,13 +166,29 @@ class ResultPlan:
                 return None
             required = self._required.get(output.name)
             fields.append([_number_as(value, required) for value in field] if required else field)
-        names, headers = (
-            [output.name for output in self._outputs],
-            without_types(batch.records[0].headers) + self._types,
-        )
-        values = map(encode_exact, map(dict, map(zip, repeat(names), zip(*fields, strict=True))))
+        headers = without_types(batch.records[0].headers) + self._types
+        values = self._encoded(fields)
         keys, _, _, times_ms, _ = zip(*compress(batch.records, results), strict=True)
         return list(map(_new_record, zip(keys, values, repeat(headers), times_ms, repeat(_NO_OFFSET))))
+
+    def window_records(self, rows: Sequence[Sequence[Any]], time_ms: int) -> list[Record] | None:
+        """`record` for the rows of a window, column by column. None if the query sets other metadata than `key`."""
+        if self._duplicates or self._decimals or not self._outputs:
+            return None
+        columns = list(zip(*rows, strict=True))
+        keys: Iterable[bytes | None] = repeat(None)
+        for name, position, _, _ in self._metadata:
+            if name != "key" or float in map(type, columns[position]):
+                return None
+            keys = map(_bytes, columns[position])
+        fields = [_computed_column(output, columns[output.position]) for output in self._outputs]
+        values = self._encoded(fields)
+        return list(map(_new_record, zip(keys, values, repeat(self._types), repeat(time_ms), repeat(_NO_OFFSET))))
+
+    def _encoded(self, fields: Sequence[Sequence[Any]]) -> Iterator[bytes]:
+        """The JSON object of each row, given the values of each output."""
+        names = [output.name for output in self._outputs]
+        return map(encode_exact, map(dict, map(zip, repeat(names), zip(*fields, strict=True))))
 
     def _without_duplicates(self, row: Sequence[Any], values: Sequence[Any]) -> list[Any]:
         """Of several columns with one name, the last one that differs from the input wins."""
@@ -221,21 +238,31 @@ def _column(output: _Output, values: tuple[Any, ...], results: list[list[Any]], 
             return list(compress(batch.decoded[index], results))
         if any(map(eq, values, bound)):
             return None
-    kinds = set(map(type, values))
-    if output.origin.type is None and kinds <= {int, float, type(None)} and inf not in values and -inf not in values:
-        return values
-    if str in kinds and any(type(value) is str and value[:1] in ("{", "[") for value in values):
+    if str in map(type, values) and any(type(value) is str and value[:1] in ("{", "[") for value in values):
         return None
+    return _computed_column(output, values)
+
+
+def _computed_column(output: _Output, values: Sequence[Any]) -> Sequence[Any]:
+    """`_computed` for each value."""
+    kinds = {*map(type, values)} - {type(None)}
+    keeps_numbers = output.origin.type in (None, FLOAT64) or (output.origin.type == INT64 and float not in kinds)
+    if keeps_numbers and kinds <= {int, float} and inf not in values and -inf not in values:
+        return values
     return [_computed(output.name, value, output.origin, {}) for value in values]
 
 
 def window_records(
-    sql: str, columns: Sequence[str], rows: Iterable[Sequence[Any]], inputs: Layout, time_ms: int
+    sql: str, columns: Sequence[str], rows: Sequence[Sequence[Any]], inputs: Layout, time_ms: int
 ) -> list[Record]:
     """The records for the result of a normalized query over a window."""
     types = {name: JSON if field_type == JSON_NULL else field_type for name, field_type in inputs.types.items()}
     names = tuple(dict.fromkeys([*types, *inputs.columns]))
     plan = ResultPlan(sql, columns, Layout(names, {}, types))
+    if len(rows) >= RUN_RECORDS_MIN:
+        with suppress(Refused):  # the error of the first row is reported
+            if (records := plan.window_records(rows, time_ms)) is not None:
+                return records
     source, values = Record(None, b"{}", (), time_ms), [None] * len(names)
     return [plan.record(row, source, values, {}) for row in rows]
 

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import partial
 from math import inf
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 from headworks.errors import Refused
@@ -32,7 +33,7 @@ from headworks.records.sql.comparisons import StringColumns, placeholder_warning
 from headworks.records.sql.expressions import compared_columns, usage_of
 from headworks.records.sql.functions import QueryDatabase
 from headworks.records.sql.state import PREVIOUS, STATE_TABLES, StateReferences
-from headworks.records.sql.statements import ALONE, METADATA_COLUMNS, columns_of, missing_columns
+from headworks.records.sql.statements import ALONE, METADATA_COLUMNS, columns_of, depends_on_order, missing_columns
 from headworks.records.sql.text import normalized
 from headworks.records.sql.timestamps import TimeOperand
 from headworks.records.typed_records import (
@@ -92,6 +93,14 @@ def text_or_bytes(data: bytes | None) -> str | bytes | None:
         return None if data is None else data.decode()
     except UnicodeDecodeError:
         return data
+
+
+def texts_or_bytes(items: Sequence[Any]) -> list[Any]:
+    """`text_or_bytes` of each item."""
+    try:
+        return list(map(bytes.decode, items))
+    except (TypeError, UnicodeDecodeError):
+        return list(map(text_or_bytes, items))
 
 
 def plain_value(record: Record) -> int | Decimal | str | bytes | None:
@@ -200,17 +209,17 @@ class RowReader:
 
     def read_columns(self, records: Sequence[Record], state: Sequence[list[Any]] = ()) -> Batch | None:
         """`read` for records with the same fields and headers. None if they differ, or if field order matters."""
-        keys, values, headers, times_ms, _ = zip(*records, strict=True)
+        keys, values, headers, times_ms = (list(map(itemgetter(field), records)) for field in range(4))
         header = raw_types(records[0])
         if self._binds_all or headers.count(headers[0]) < len(headers) or self._keeps_zeros(header):
             return None
         sample = decode_fields(values[0])
-        if sample is None or [*columns_of(sample)] != [*columns_of([*reversed(sample)])][::-1]:  # as with `a` and `A`
+        if sample is None or depends_on_order(sample):
             return None
         shape = self._shapes.get((header, *sample)) or self._shape(header, sample)
         if (fields := decode_columns(values, sample, shape.fields)) is None:
             return None
-        decoded: list[list[Any]] = [list(map(text_or_bytes, keys))] if self._has_key else []
+        decoded: list[list[Any]] = [texts_or_bytes(keys)] if self._has_key else []
         decoded.append([time_ms / 1000 for time_ms in times_ms])
         if self._has_headers:
             decoded.append([headers_column(records[0])] * len(records))

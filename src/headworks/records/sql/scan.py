@@ -16,9 +16,7 @@ PARAMETERS_MAX = 999  # in SQLite before 3.32
 def scan(database: QueryDatabase, sql: str, digit: str, columns: Mapping[str, Sequence[Any]]) -> str:
     """The digit of each row. `sql` maps each row of `records` to one result, and `digit` is an expression on that."""
     width, remaining = len(columns), len(next(iter(columns.values())))
-    parameters: list[Any] = [None] * (width * remaining)
-    for number, values in enumerate(columns.values()):
-        parameters[number::width] = values
+    parameters = interleaved(list(columns.values()))
     digits, start = [], 0
     for size in CHUNK_ROWS:
         rows = max(1, min(size, PARAMETERS_MAX // width))
@@ -31,6 +29,14 @@ def scan(database: QueryDatabase, sql: str, digit: str, columns: Mapping[str, Se
             start += count * width
             remaining -= count
     return "".join(digits)
+
+
+def interleaved(columns: Sequence[Sequence[Any]]) -> list[Any]:
+    """The values of all rows, one row after another."""
+    values: list[Any] = [None] * (len(columns) * len(columns[0]))
+    for number, column in enumerate(columns):
+        values[number :: len(columns)] = column
+    return values
 
 
 @lru_cache(maxsize=1024)

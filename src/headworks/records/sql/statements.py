@@ -35,6 +35,11 @@ def columns_of(fields: Collection[str]) -> Iterator[str]:
         yield column
 
 
+def depends_on_order(fields: Collection[str]) -> bool:
+    """Whether the order of these fields affects their column names, as it does for `a` and `A`."""
+    return [*columns_of(fields)] != [*columns_of([*fields][::-1])][::-1]
+
+
 def query_problem(sql: str, fields: Collection[str] | None = None) -> tuple[str, str | None] | None:
     """Return SQLite's error for a query, with the unknown column if that is the cause, or None if it is valid.
 

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from itertools import islice
+from operator import itemgetter
 from typing import Any
 
 from headworks.errors import Refused, Unavailable
@@ -27,6 +28,7 @@ from headworks.records.sql.expressions import usage_of
 from headworks.records.sql.functions import connect
 from headworks.records.sql.results import window_records
 from headworks.records.sql.rows import FIELDS_MAX, SHAPES_MAX, Layout, RowReader, original_of
+from headworks.records.sql.scan import PARAMETERS_MAX, interleaved
 from headworks.records.sql.statements import METADATA_COLUMNS, compiles, missing_columns
 from headworks.records.sql.syntax import Expression
 from headworks.records.sql.text import normalized
@@ -34,6 +36,7 @@ from headworks.streams.log.record_batch import Record
 
 CACHE_KB = 64 * 1024  # a larger window spills to disk
 INSERT_ROWS_MAX = 2000
+INSERT_STATEMENT_ROWS = (50, 1)  # few sizes, because each needs a compiled statement
 _NUMBER = "headworks_record"  # the column that identifies a row's record
 _STORAGE_ERRORS = (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
 
@@ -111,7 +114,7 @@ class WindowQuery:
     def _insert(self, numbered: Sequence[tuple[int, Record]]) -> dict[int, str]:
         rows_by_layout, failed, read = dict[Layout, list[Sequence[Any]]](), dict[int, str](), self._reader.read
         originals: list[list[Any]] = []
-        for number, record in self._add_regular_runs(numbered, rows_by_layout):
+        for number, record in self._insert_regular_runs(numbered, rows_by_layout):
             try:
                 layout, values, fields = read(record)
                 rows = self._rows_of(layout, rows_by_layout)
@@ -124,29 +127,40 @@ class WindowQuery:
             values.append(number)
             rows.append(values)
         for layout, rows in rows_by_layout.items():
-            names = ", ".join(_quoted(self._columns[name.casefold()]) for name in layout.columns)
-            parameters = "?, " * len(layout.columns)
-            self._database.executemany(f"insert into rows({names}, {_NUMBER}) values ({parameters}?)", rows)
+            if rows:
+                self._insert_columns(layout, list(zip(*rows, strict=True)))
         if originals:
             assignments = ", ".join(f"{column} = ?" for column in self._originals.values())
             self._database.executemany(f"update rows set {assignments} where time = ? and {_NUMBER} = ?", originals)
         return failed
 
-    def _add_regular_runs(
+    def _insert_regular_runs(
         self, numbered: Sequence[tuple[int, Record]], rows_by_layout: dict[Layout, list[Sequence[Any]]]
     ) -> Iterator[tuple[int, Record]]:
-        """Read runs of similar records by column, and yield the other records."""
-        numbers, records = zip(*numbered, strict=True)
+        """Insert runs of similar records by column, and yield the other records."""
+        numbers = list(map(itemgetter(0), numbered))
         end = 0
-        for run in runs_of(records):
+        for run in runs_of(map(itemgetter(1), numbered)):
             start, end = end, end + len(run)
             if len(run) >= RUN_RECORDS_MIN and not self._needs_originals():
                 with suppress(Refused):  # the caller reports it for each record
                     if (batch := self._reader.read_columns(run)) is not None and not self._needs_originals():
-                        rows = self._rows_of(batch.layout, rows_by_layout)
-                        rows += zip(*batch.bound, numbers[start:end], strict=True)
+                        self._rows_of(batch.layout, rows_by_layout)
+                        self._insert_columns(batch.layout, [*batch.bound, numbers[start:end]])
                         continue
             yield from numbered[start:end]
+
+    def _insert_columns(self, layout: Layout, columns: Sequence[Sequence[Any]]) -> None:
+        """The last column has the numbers. A statement inserts many rows, which halves the cost of each."""
+        names = (*(self._columns[name.casefold()] for name in layout.columns), _NUMBER)
+        parameters, width = interleaved(columns), len(columns)
+        start = 0
+        for size in INSERT_STATEMENT_ROWS:
+            rows = max(1, min(size, PARAMETERS_MAX // width))
+            step = rows * width
+            if chunks := [parameters[at : at + step] for at in range(start, len(parameters) - step + 1, step)]:
+                self._database.executemany(_insert_statement(names, rows), chunks)
+                start += step * len(chunks)
 
     def _needs_originals(self) -> bool:
         return not self._reader.strings.converted.isdisjoint(self._originals)
@@ -271,6 +285,12 @@ def _counting_query(sql: str) -> str:
     if "where" not in clauses or {",", "join"}.intersection(map(str.casefold, clauses.get("from", ()))):
         return ""
     return f"select count(*) from {''.join(clauses.get('from', ()))} where {''.join(clauses['where'])}"
+
+
+@lru_cache(maxsize=SHAPES_MAX)
+def _insert_statement(columns: tuple[str, ...], rows: int) -> str:
+    values = ",".join([f"({','.join('?' * len(columns))})"] * rows)
+    return f"insert into rows({', '.join(map(_quoted, columns))}) values {values}"
 
 
 def _respelled(operand: Expression, _: int) -> str:

@@ -8,15 +8,15 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import chain
 
 import cramjam
-import msgspec
 
 from headworks.errors import Unavailable
+from headworks.records.packed_records import pack_records, unpack_records
 from headworks.streams.log.record_batch import Record
 
 CACHE_KB = 64 * 1024
-_decode = msgspec.msgpack.Decoder(list[Record]).decode
 
 
 class WindowBuffer:
@@ -34,7 +34,7 @@ class WindowBuffer:
 
     def add(self, end_ms: int, partition: int, records: Sequence[Record]) -> None:
         """Append records to a window."""
-        data = bytes(cramjam.lz4.compress_block(msgspec.msgpack.encode(records)))
+        data = bytes(cramjam.lz4.compress_block(pack_records(records)))
         with _storage_errors():
             self._database.execute("insert into chunks values (?, ?, ?, ?)", (end_ms, partition, len(records), data))
         self.count += len(records)
@@ -44,12 +44,11 @@ class WindowBuffer:
         with _storage_errors():
             query = "select part, data from chunks where end_ms = ? order by rowid"
             for partition, data in self._database.execute(query, (end_ms,)):
-                yield partition, _decode(bytes(cramjam.lz4.decompress_block(data)))
+                yield partition, unpack_records(bytes(cramjam.lz4.decompress_block(data)))
 
     def records(self, end_ms: int) -> Iterator[Record]:
         """Like `read`, without the partitions."""
-        for _, records in self.read(end_ms):
-            yield from records
+        return chain.from_iterable(records for _, records in self.read(end_ms))
 
     def remove(self, end_ms: int) -> int:
         """Discard a window and return its number of records."""

@@ -10,8 +10,9 @@ from __future__ import annotations
 import logging
 import os
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from itertools import chain
 from math import inf
 
 from headworks.errors import Conflict, Refused
@@ -249,7 +250,8 @@ class WindowDelivery(Delivery):
         counts = RecordCounts()
         for start_ms, end_ms in windows:
             undecodable = dict[int, str]()
-            records, failed = self._query.run(self._decoded(end_ms, undecodable), start_ms, end_ms)
+            numbered = chain.from_iterable(self._decoded(end_ms, undecodable))
+            records, failed = self._query.run(numbered, start_ms, end_ms)
             if failed := failed | undecodable:
                 self._reject_failed(end_ms, failed)
             self._skipped.observe(start_ms, end_ms, records, self._buffer.records(end_ms))
@@ -262,16 +264,13 @@ class WindowDelivery(Delivery):
         self.counts += counts
         self._update_progress(delivered=self.progress.delivered + counts.delivered + counts.filtered)
 
-    def _decoded(self, end_ms: int, failed: dict[int, str]) -> Iterator[tuple[int, Record]]:
-        """The numbered records of a window. Adds those that cannot be decoded to `failed`."""
+    def _decoded(self, end_ms: int, failed: dict[int, str]) -> Iterator[Iterable[tuple[int, Record]]]:
+        """The numbered records of a window, in chunks. Adds those that cannot be decoded to `failed`."""
         first = 0
         for _, records in self._buffer.read(end_ms):
             decode = self._decoder.for_batch(self._source.name, records) if self._decoder else None
-            for number, record in enumerate(records, first):
-                try:
-                    yield number, decode(record) if decode else record
-                except Refused as error:
-                    failed[number] = error.message
+            numbered = enumerate(records, first)
+            yield _decodable(numbered, decode, failed) if decode else numbered
             first += len(records)
 
     def _reject_failed(self, end_ms: int, failed: Mapping[int, str]) -> None:
@@ -305,6 +304,16 @@ class WindowDelivery(Delivery):
         log.error(
             "%s rejected window results, which were dead-lettered (%s): %s", self.name, len(letters), letters[0][1]
         )
+
+
+def _decodable(
+    numbered: Iterable[tuple[int, Record]], decode: Callable[[Record], Record], failed: dict[int, str]
+) -> Iterator[tuple[int, Record]]:
+    for number, record in numbered:
+        try:
+            yield number, decode(record)
+        except Refused as error:
+            failed[number] = error.message
 
 
 def _time_text(time_ms: int) -> str:
