@@ -10,6 +10,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from itertools import count, repeat
 from operator import itemgetter
 from typing import TypeVar, cast
 
@@ -35,6 +36,26 @@ class Frame(list[Record]):
     def of(cls, records: Sequence[Record]) -> Frame:
         """The records themselves, if they are a frame already."""
         return records if isinstance(records, Frame) else cls(records)
+
+    @classmethod
+    def from_columns(
+        cls,
+        keys: list[bytes | None],
+        values: list[bytes | None],
+        headers: Iterable[Headers],
+        timestamps_ms: list[int],
+        first_offset: int | None = None,
+    ) -> Frame:
+        """Without `first_offset`, the records have no offsets."""
+        offsets = repeat(-1) if first_offset is None else count(first_offset)
+        rows = zip(keys, values, headers, timestamps_ms, offsets, strict=False)
+        frame = cls(map(tuple.__new__, repeat(Record), rows))
+        frame._results.update(keys=keys, values=values, timestamps=timestamps_ms)
+        return frame
+
+    def numbered(self, first_offset: int) -> Frame:
+        """The same records with consecutive offsets."""
+        return Frame.from_columns(self.keys, self.values, map(itemgetter(2), self), self.timestamps_ms, first_offset)
 
     def once(self, name: str, compute: Callable[[], _T]) -> _T:
         """The result of the first call with this name."""
@@ -104,3 +125,8 @@ class Frame(list[Record]):
             return None
 
         return self.once("converted", convert_all)
+
+
+def value_bytes(records: Iterable[Record]) -> int:
+    """The total size of the values."""
+    return sum(map(len, filter(None, map(itemgetter(1), records))))

@@ -12,7 +12,6 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from math import inf
 from typing import NamedTuple
 
@@ -23,6 +22,7 @@ from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.signals.validity import Recovery
 from headworks.model.stage.positions import Position
 from headworks.records.event_order import QUEUED_HEADER, RETAINED
+from headworks.records.frames import Frame, value_bytes
 from headworks.stage.interface import Backlog, Batch
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.missed_input import MissedInput
@@ -38,7 +38,6 @@ MARKED_OUTAGE_S_MIN = 5.0  # a shorter pause may be a slow commit
 UNKNOWN_OUTAGE_S = 7 * 86_400.0  # presumed if the previous run has left no usable time
 BURST_S, BURST_RECORDS_MIN = 1.0, 2  # after an outage, so many records were queued
 _TIME_NOTE = re.compile(r"at=([0-9]{1,15})")
-_new_record = partial(tuple.__new__, Record)  # twice as fast as `Record(…)`
 
 
 def malformed(record: Record, reason: str) -> Record:
@@ -152,11 +151,7 @@ class LiveSource:
         return {0: Position(offset, self.note)}
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
-        numbered = enumerate(self._pending or self._next_batch(wait_s), places[0].offset)
-        self._pending = records = [
-            _new_record((key, value, headers, time_ms, offset))
-            for offset, (key, value, headers, time_ms, _) in numbered
-        ]
+        self._pending = records = Frame.of(self._pending or self._next_batch(wait_s)).numbered(places[0].offset)
         following = Position(places[0].offset + len(records), self.note)
         return [Batch(0, records, OffsetPositions(records, self.note), following)] if following != places[0] else []
 
@@ -172,7 +167,7 @@ class LiveSource:
             if records and not self._held:
                 self._commit_at = max(self._commit_at, time.monotonic())
             self._held += records
-            self._held_bytes += sum([len(record.value or b"") for record in records])
+            self._held_bytes += value_bytes(records)
             now = time.monotonic()
             if (now >= deadline or self._stopping.is_set()) and self._batch_due_at() > now:
                 return []
@@ -201,8 +196,7 @@ class LiveSource:
             self.confirm()
 
     def for_batch(self, source: str, records: Sequence[Record]) -> Callable[[Record], Record] | None:
-        has_malformed = any(name == MALFORMED for record in records for name, _ in record.headers)
-        return _reject_malformed if has_malformed else None
+        return _reject_malformed if MALFORMED in Frame.of(records).header_names else None
 
     def behind(self, places: Mapping[int, Position]) -> dict[int, bool]:
         return {0: bool(self._pending or self._held)}

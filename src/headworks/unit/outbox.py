@@ -17,8 +17,9 @@ import json
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import repeat, starmap
 from math import isfinite
-from operator import index
+from operator import index, itemgetter
 from typing import Any, NamedTuple, Union
 
 from headworks.errors import Refused
@@ -85,9 +86,12 @@ class Outbox:
             for reading in readings:
                 self.value(reading)
             return
-        for reading in readings:
-            if reading[0] in latest or len(latest) < NAMES_MAX:
-                latest[reading[0]] = reading
+        if len(latest) + len(readings) <= NAMES_MAX:
+            latest.update(zip(map(itemgetter(0), readings), readings, strict=True))
+        else:
+            for reading in readings:
+                if reading[0] in latest or len(latest) < NAMES_MAX:
+                    latest[reading[0]] = reading
         self._values.extend(readings)
 
     def _make_room(self) -> None:
@@ -174,7 +178,7 @@ class Outbox:
     def _pop_oldest_batch(self) -> tuple[list[bytes], int]:
         """Dequeue the oldest readings, and return their messages and their count."""
         count = min(BATCH_SIZE, len(self._values))
-        return _encode_readings([self._values.popleft() for _ in range(count)], self.encode_values), count
+        return _encode_readings(list(starmap(self._values.popleft, repeat((), count))), self.encode_values), count
 
 
 def reading(name: str, value: Any, at: float, quality: str) -> Reading:

@@ -4,12 +4,24 @@ from __future__ import annotations
 
 import gzip
 import struct
+from random import Random
 
 import google_crc32c
 import pytest
 
 from headworks.errors import Corrupt, Refused
-from headworks.streams.log.record_batch import HEADER_SIZE, Record, fault, pack, pack_alike, read_header, seal, unpack
+from headworks.streams.log.record_batch import (
+    HEADER_SIZE,
+    PackedRecords,
+    Record,
+    fault,
+    pack,
+    pack_alike,
+    pack_at,
+    read_header,
+    seal,
+    unpack,
+)
 
 RECORDS = [
     Record(b"key", b"value", (("name", b"x"), ("none", None)), 1_700_000_000_000),
@@ -83,3 +95,20 @@ def test_undecodable_header_names_round_trip() -> None:
     data = seal(pack([Record(b"k", b"v", ((name, b"1"),), 1000)]), 0)
     assert b"gr\xf6\xdfe" in data
     assert unpack(data)[0].headers == ((name, b"1"),)
+
+
+def test_a_large_batch_is_packed_like_single_records() -> None:
+    chance = Random(0)
+    for _ in range(200):
+        headers = chance.choice([(), (("a", b"1"), ("b", None))])
+        records = [
+            Record(b"k" * chance.choice((1, 70)), b"v" * chance.choice((1, 64, 9000)), headers, time_ms, offset)
+            for offset, time_ms in enumerate(chance.choices((10**12, 10**12 - 70, 10**12 + 10**5, 1), k=70))
+        ]
+        odd = chance.choice(
+            [{}, {"key": None}, {"key": b""}, {"value": None}, {"value": b""}, {"headers": (("c", b""),)}]
+        )
+        index = chance.randrange(len(records))
+        records[index] = records[index]._replace(**odd)
+        base_ms, max_ms = records[0].timestamp_ms, max(record.timestamp_ms for record in records)
+        assert pack(records) == PackedRecords(pack_at(records, 0, base_ms), len(records), base_ms, max_ms)

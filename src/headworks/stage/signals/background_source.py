@@ -10,6 +10,7 @@ from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 
 from headworks.native import event_loop
+from headworks.records.frames import value_bytes
 from headworks.stage.live_source import LiveSource
 from headworks.stage.missed_input import Cause
 from headworks.stage.route import Route
@@ -69,7 +70,7 @@ class BackgroundSource(LiveSource):
     def emit(self, records: Sequence[Record]) -> None:
         """Buffer records. An overflow drops the oldest."""
         dropped = 0
-        size_bytes = sum([len(record.value or b"") for record in records])
+        size_bytes = value_bytes(records)
         with self._changed:
             if self._buffer_bytes + size_bytes < BUFFER_BYTES_MAX:
                 self._buffer.extend(records)

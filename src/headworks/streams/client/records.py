@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
+from operator import attrgetter
 from typing import Any
 
 from headworks.errors import Conflict, Corrupt, Error, Refused, Unavailable
@@ -230,7 +231,9 @@ class Producer:
         by_partition: dict[int, list[Record]] = {}
         count, now_ms = self._count(topic), int(time.time() * 1000)
         self._round_robin += 1
-        timed = [record if record.timestamp_ms else Record(*record[:3], now_ms) for record in records]
+        timed = list(records)
+        if not all(map(attrgetter("timestamp_ms"), timed)):
+            timed = [record if record.timestamp_ms else Record(*record[:3], now_ms) for record in records]
         if timed and (partition is not None or count == 1):
             return {partition or 0: timed}
         keys = {record.key for record in timed}

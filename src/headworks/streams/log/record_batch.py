@@ -21,6 +21,8 @@ import zlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import repeat
+from operator import itemgetter
 from typing import Any, NamedTuple, TypeVar
 
 import google_crc32c
@@ -32,6 +34,7 @@ CRC_FROM = 21  # the CRC covers everything from the attributes on
 BATCH_BYTES_MAX = 128 * 1024 * 1024
 RECORDS_BYTES_MAX = 256 * 1024 * 1024  # of one batch after decompression
 SEARCHED_RECORDS_MIN = 8  # for each match; with fewer, decoding all records is faster
+COLUMNAR_RECORDS_MIN = 32  # fewer are packed faster one by one
 _HEADER = struct.Struct(">qiibIhiqqqhii")
 _HEADER_PREFIX = struct.Struct(">qiibIhi")
 _AFTER_CRC = struct.Struct(">hiqqqhii")
@@ -153,6 +156,8 @@ def pack(records: Sequence[Record]) -> PackedRecords:
     """The body of one batch that holds these records."""
     if not records:
         raise Refused("cannot write an empty batch")
+    if len(records) >= COLUMNAR_RECORDS_MIN and (packed := _pack_columns(records)):
+        return packed
     base_ms = max_ms = records[0].timestamp_ms
     parts: list[bytes] = []
     numbers, join = _VARINTS, b"".join
@@ -171,6 +176,23 @@ def pack(records: Sequence[Record]) -> PackedRecords:
         parts.append(numbers[len(record)])
         parts.append(record)
     return PackedRecords(b"".join(parts), len(records), base_ms, max_ms)
+
+
+def _pack_columns(records: Sequence[Record]) -> PackedRecords | None:
+    """`pack` without a Python statement per record. None unless all have a key, a value and the same headers."""
+    keys, values, headers, times_ms = (list(map(itemgetter(field), records)) for field in range(4))
+    count, base_ms, number = len(records), times_ms[0], _VARINTS.__getitem__
+    if not (all(keys) and all(values)) or headers.count(headers[0]) < count:
+        return None
+    starts = {at_ms: b"\x00" + number(at_ms - base_ms) for at_ms in set(times_ms)}
+    fields = zip(
+        map(starts.__getitem__, times_ms), map(number, range(count)),
+        map(number, map(len, keys)), keys, map(number, map(len, values)), values, repeat(_headers(headers[0])),
+    )  # fmt: skip
+    parts = [b""] * (2 * count)
+    parts[1::2] = encoded = list(map(b"".join, fields))
+    parts[::2] = map(number, map(len, encoded))
+    return PackedRecords(b"".join(parts), count, base_ms, max(starts))
 
 
 def pack_at(records: Sequence[Record], base_offset: int, base_ms: int) -> bytes:
