@@ -39,17 +39,19 @@ def message_gap_s(stored_gap_s: float, timestamp_gap_s: float) -> float:
 def after_gap(cadence: Cadence, gap_s: float, *, is_repetition: bool) -> Cadence:
     """Account for a message. A repetition has the same content as the previous one."""
     repeats = cadence.repeats or is_repetition
-    deviation_s = gap_s - cadence.interval_s
-    if _is_near(gap_s, cadence.interval_s):
-        score = min(SCORE_MAX, cadence.score + min(1.0, gap_s / FULL_GAP_S))
-        return replace(cadence, interval_s=cadence.interval_s + SMOOTHING * deviation_s, score=score, repeats=repeats)
+    if _is_near(gap_s, cadence.interval_s):  # the usual case, in which `replace` and `min` would double the cost
+        interval_s = cadence.interval_s + SMOOTHING * (gap_s - cadence.interval_s)
+        score = cadence.score + (gap_s / FULL_GAP_S if gap_s < FULL_GAP_S else 1.0)
+        score = score if score < SCORE_MAX else SCORE_MAX
+        return Cadence(interval_s, score, repeats, cadence.proven_s, cadence.overruns, cadence.estimates)
     if cadence.score > PENALTY:
         return replace(cadence, score=cadence.score - PENALTY, repeats=repeats)
     return Cadence(gap_s, 0.0, is_repetition, estimates=cadence.estimates + 1)
 
 
 def _is_near(gap_s: float, interval_s: float) -> bool:
-    return bool(interval_s) and abs(gap_s - interval_s) <= max(JITTER_S, TOLERANCE * interval_s)
+    deviation_s = abs(gap_s - interval_s)
+    return interval_s != 0 and (deviation_s <= JITTER_S or deviation_s <= TOLERANCE * interval_s)
 
 
 def with_proven_interval(cadence: Cadence, previous: Cadence, gap_s: float) -> Cadence:

@@ -119,7 +119,11 @@ class StageDevices:
         if self.status.is_subscription and not self.settings.interval_s:  # no state depends on a cadence
             self.evicted += self.latest.update(update.records)
         else:
-            self.evicted += self.latest.update([self._with_known_cadence(record) for record in update.records])
+            records = [
+                record if record.cadence.score >= SCORE_MAX else self._with_known_cadence(record)
+                for record in update.records
+            ]
+            self.evicted += self.latest.update(records)
         self._learned_s = None
         if len(self.latest.by_key) != key_count or self._rated_number < 0 or update.sent_s >= self._rating_due_s:
             self._find_invalid()
@@ -183,7 +187,7 @@ class StageDevices:
 
     def remove(self, key: str) -> None:
         """Forget a device."""
-        for record in list(self.latest.by_key[key].values()):
+        for record in self.latest.of_key(key):
             self.latest.remove(record)
         self.invalid = self.invalid - {key}
         self.numeric.pop(key, None)
@@ -204,7 +208,7 @@ class StageDevices:
 
     def records(self, key: str) -> list[LatestRecord]:
         """A device's latest record of each shape, oldest first."""
-        return list(self.latest.by_key.get(key, {}).values())[-SHAPES_MAX:]
+        return self.latest.of_key(key)[-SHAPES_MAX:]
 
     def labels(self, key: str, origins: TopicLabels | None = None) -> Labels:
         """A device's labels in the stage's topic, or in a derived one."""
@@ -282,7 +286,7 @@ class StageDevices:
         if self.header.status is None or not (declared_s > 0 or trusts_learning):
             return
         candidates = set[str]()
-        for record in self.latest:
+        for record in [record for record in self.latest if now_s - record.stored_s > TRANSIT_S]:
             expected_s = declared_s or usual_interval_s(record.cadence) or first_estimate_s(record.cadence)
             if expected_s and now_s - record.stored_s > expected_s + TRANSIT_S:
                 candidates.add(record.key)
@@ -367,7 +371,7 @@ class StageDevices:
 
     def _with_known_cadence(self, record: LatestRecord) -> LatestRecord:
         """A restarted stage learns each interval again. Until then, the previous one applies."""
-        if record.cadence.score >= SCORE_MAX or (previous := self.latest.get(record.key, record.shape)) is None:
+        if (previous := self.latest.get(record.key, record.shape)) is None:
             return record
         cadence = with_proven_interval(record.cadence, previous.cadence, record.stored_s - previous.stored_s)
         if not usual_interval_s(cadence) and (known_s := usual_interval_s(previous.cadence)):

@@ -191,7 +191,7 @@ class DeviceTable:
         removed = {}
         for name, stage in self.stages.items():
             if key in stage.latest.by_key and topic in ("", stage.header.topic):
-                records = list(stage.latest.by_key[key].values())
+                records = stage.latest.of_key(key)
                 polled = [f"{key}.{item.field}" for record in records for item in readings_of(record, stage.header)]
                 removed[name] = [*polled, *(_value_prefix(name) + value for value in (key, *polled))]
                 stage.remove(key)

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import msgspec
 import pytest
 
 from headworks.foundation.redact import MARK, Redactor
+from headworks.model.signals.device_readings import LatestRecord, LatestRecords
 from headworks.model.specs import PlatformSpec
+from headworks.records.event_order import RETAINED
 from headworks.signals.search import Device, DeviceFilter, select
 from headworks.signals.table import DeviceTable
 from headworks.stage.signals.feed import DeviceFeed
+from headworks.stage.signals.topic_tail import shape_of
 from headworks.streams.log.record_batch import Record
 from headworks.system.api.forwarding.node_responses import Marks
 from headworks.system.api.signals.devices import Devices
@@ -107,6 +111,55 @@ def test_the_least_recent_devices_are_evicted(
     feed.add([Record(b"c", b"1")])
     table.update("main/in", feed.update_after(3))
     assert (keys(table), table.evicted) == (["a", "c"], 1)
+
+
+@pytest.mark.parametrize("shapes", [[5], [5, 5, 5, 6, 7]])
+def test_a_batch_updates_the_latest_records_like_single_ones(shapes: list[int]) -> None:
+    chance, latest, expected = Random(0), LatestRecords(), list[LatestRecord]()
+    for number in range(500):
+        batch = [
+            LatestRecord(key, chance.choice(shapes), b"x" * chance.randrange(9), 0, number, is_retained=is_retained)
+            for key in chance.choices("abcdefgh", k=chance.randrange(5))
+            for is_retained in [chance.random() < 0.1]
+        ]
+        latest.update(batch)
+        for record in batch:
+            same = [old for old in expected if (old.key, old.shape) == (record.key, record.shape)]
+            if not record.is_retained or all(old.is_retained for old in same):
+                expected = [*(old for old in expected if old not in same), record]
+        if expected and chance.random() < 0.3:
+            latest.remove(expected.pop(chance.randrange(len(expected))))
+        assert list(latest) == expected
+        assert latest.size_bytes == sum(len(record.key) + len(record.value) for record in expected)
+        retained_first = sorted(expected, key=lambda record: not record.is_retained)
+        assert {key: latest.of_key(key) for key in latest.by_key} == {
+            record.key: [other for other in retained_first if other.key == record.key] for record in expected
+        }
+
+
+def test_a_feed_takes_the_last_reading_of_each_kind_from_a_batch() -> None:
+    chance = Random(0)
+    odd_values = [None, b"", b"7", b"\xff", b'{"a":null,"quality":"bad"}', b"1" * 70_000]
+    for _ in range(200):
+        values = [b'{"a":1}', b'{"a":"x"}', b'{"b":2.5}', *chance.sample(odd_values, chance.randrange(3))]
+        names = [b"a", b"b", b"c", *chance.sample([None, b"\xff", b"k" * 1001], chance.randrange(2))]
+        records = [
+            Record(
+                chance.choice(names), chance.choice(values), (RETAINED,) * (chance.random() < 0.2), chance.randrange(9)
+            )
+            for _ in range(chance.randrange(7))
+        ]
+        batched, singly = (DeviceFeed("readings", "mqtt", {}, lambda: 1.0) for _ in range(2))
+        batched.add(records)
+        for record in records:
+            singly.add([record])
+        latest = batched.update_after(0).records
+        assert [item.number for item in latest] == [item.number for item in singly.update_after(0).records]
+        for item in latest:
+            key, value, headers, time_ms, _ = records[item.number - 1]
+            assert value and len(value) < 100 and len(item.key) < 100
+            fields = (key or b"").decode(errors="replace"), shape_of(key, value), value, time_ms, item.number, 1.0
+            assert item == LatestRecord(*fields, is_retained=bool(headers))
 
 
 def test_secrets_are_removed_before_searching_and_truncating(tmp_path: Path) -> None:

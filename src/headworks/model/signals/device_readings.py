@@ -8,8 +8,9 @@ snapshot's `TopicMark` on. Read next: `stage/signals/feed.py` and `signals/table
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from itertools import islice
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice, repeat
+from operator import attrgetter
 
 import msgspec
 
@@ -110,13 +111,22 @@ class DeviceReceipt(msgspec.Struct, frozen=True):
     missing_since: TopicMark | None = None
 
 
+_Identity = str | tuple[str, int]
+_KEY, _SHAPE, _VALUE, _IS_RETAINED = map(attrgetter, ("key", "shape", "value", "is_retained"))
+
+
 class LatestRecords:
-    """The latest record of each key and shape. At a limit, the least recently updated ones are evicted."""
+    """The latest record of each key and shape. At a limit, the least recently updated ones are evicted.
+
+    An update mostly waits for memory, so a key has few objects of its own. A record with the usual shape is stored
+    under its key alone, and keys with the same shapes share their entry in `by_key`.
+    """
 
     def __init__(self) -> None:
-        self._records: dict[tuple[str, int], LatestRecord] = {}
+        self._records: dict[_Identity, LatestRecord] = {}
+        self._usual_shapes = (0,)  # only that of the first record
         self.size_bytes = 0
-        self.by_key: dict[str, dict[int, LatestRecord]] = {}  # and then by shape, oldest first
+        self.by_key: dict[str, tuple[int, ...]] = {}  # the shapes, oldest first
 
     def __iter__(self) -> Iterator[LatestRecord]:
         return iter(self._records.values())
@@ -124,37 +134,84 @@ class LatestRecords:
     def __reversed__(self) -> Iterator[LatestRecord]:
         return reversed(self._records.values())
 
+    def _identity(self, key: str, shape: int) -> _Identity:
+        return key if shape == self._usual_shapes[0] else (key, shape)
+
+    def _identities(self, keys: Sequence[str], shapes: Sequence[int]) -> Sequence[_Identity]:
+        are_usual = shapes.count(self._usual_shapes[0]) == len(shapes)
+        return keys if are_usual else list(map(self._identity, keys, shapes))
+
     def get(self, key: str, shape: int) -> LatestRecord | None:
         """The record with this key and shape."""
-        return self._records.get((key, shape))
+        return self._records.get(self._identity(key, shape))
 
-    def update(self, records: list[LatestRecord]) -> int:
+    def get_all(self, keys: Sequence[str], shapes: Sequence[int]) -> list[LatestRecord | None]:
+        """`get` for each key and shape."""
+        return list(map(self._records.get, self._identities(keys, shapes)))
+
+    def of_key(self, key: str) -> list[LatestRecord]:
+        """The record of each shape, oldest first."""
+        return [self._records[self._identity(key, shape)] for shape in self.by_key.get(key, ())]
+
+    def update(self, records: Sequence[LatestRecord]) -> int:
         """Add records, and return how many were evicted. A retained message counts as older than any live one."""
-        for record in records:
-            identity = record.key, record.shape
-            if record.is_retained and not self._records.get(identity, record).is_retained:
-                continue
-            if (old := self._records.pop(identity, None)) is None:
-                shapes = self.by_key.setdefault(record.key, {})
-                self.size_bytes += len(record.key) + len(record.value)
-            else:
-                shapes = self.by_key[record.key]
-                self.size_bytes += len(record.value) - len(old.value)
-                if len(shapes) > 1:
-                    del shapes[record.shape]
-            self._records[identity] = shapes[record.shape] = record
-            if record.is_retained:
-                self.by_key[record.key] = dict(sorted(shapes.items(), key=lambda item: not item[1].is_retained))
+        if records and not self._records:
+            self._usual_shapes = (records[0].shape,)
+        identities = self._identities(list(map(_KEY, records)), list(map(_SHAPE, records)))
+        added = dict(zip(identities, records, strict=True))
+        if len(added) == len(records) and not any(map(_IS_RETAINED, records)):
+            self._add_distinct(added)
+        else:
+            for identity, record in zip(identities, records, strict=True):
+                self._add(identity, record)
         count = len(self._records)
         while len(self._records) > RECORDS_MAX or self.size_bytes > BYTES_MAX:
             for record in list(islice(self, count // 100 + 1)):
                 self.remove(record)
         return count - len(self._records)
 
+    def _add_distinct(self, added: dict[_Identity, LatestRecord]) -> None:
+        """`_add` for live records."""
+        replaced = list(map(self._records.pop, added, repeat(None)))
+        self._records.update(added)
+        self.size_bytes += _value_bytes(added.values()) - _value_bytes(filter(None, replaced))
+        if len(self._records) == len(self.by_key) and all(replaced):  # each key still has its only shape
+            return
+        for record, old in zip(added.values(), replaced, strict=True):
+            if old is None:
+                self.size_bytes += len(record.key)
+            self._note_shape(record)
+
+    def _add(self, identity: _Identity, record: LatestRecord) -> None:
+        if record.is_retained and not self._records.get(identity, record).is_retained:
+            return
+        old = self._records.pop(identity, None)
+        self._records[identity] = record
+        self.size_bytes += len(record.value) + (len(record.key) if old is None else -len(old.value))
+        self._note_shape(record)
+        if record.is_retained and len(self.by_key[record.key]) > 1:
+            retained_first = sorted(self.of_key(record.key), key=lambda item: not item.is_retained)
+            self.by_key[record.key] = tuple(map(_SHAPE, retained_first))
+
+    def _note_shape(self, newest: LatestRecord) -> None:
+        shapes = self.by_key.get(newest.key, ())
+        if not shapes or shapes[-1] != newest.shape:
+            shapes = (*_without(shapes, newest.shape), newest.shape)
+            self.by_key[newest.key] = self._usual_shapes if shapes == self._usual_shapes else shapes
+
     def remove(self, record: LatestRecord) -> None:
         """Remove the record with this key and shape, if there is one."""
-        if (old := self._records.pop((record.key, record.shape), None)) is not None:
+        if (old := self._records.pop(self._identity(record.key, record.shape), None)) is not None:
             self.size_bytes -= len(old.key) + len(old.value)
-            del self.by_key[old.key][old.shape]
-            if not self.by_key[old.key]:
+            if shapes := _without(self.by_key[old.key], old.shape):
+                self.by_key[old.key] = shapes
+            else:
                 del self.by_key[old.key]
+
+
+def _value_bytes(records: Iterable[LatestRecord]) -> int:
+    return sum(map(len, map(_VALUE, records)))
+
+
+def _without(shapes: tuple[int, ...], shape: int) -> tuple[int, ...]:
+    return tuple([other for other in shapes if other != shape])

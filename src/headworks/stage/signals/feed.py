@@ -8,10 +8,11 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
-from itertools import takewhile
-from operator import attrgetter
+from itertools import repeat, takewhile
+from operator import contains, itemgetter
+from typing import Any, NamedTuple, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -36,16 +37,40 @@ from headworks.model.signals.device_readings import (
 from headworks.model.signals.validity import Recovery
 from headworks.records.doubtful_readings import with_quality_field
 from headworks.records.event_order import RETAINED, is_imported
+from headworks.records.frames import Frame
 from headworks.signals.intervals import after_gap, message_gap_s
-from headworks.stage.signals.topic_tail import shape_of, written_since
+from headworks.stage.signals.topic_tail import shape_of, shapes_of, written_since
 from headworks.streams.client.interface import KafkaClient
-from headworks.streams.log.record_batch import Record
+from headworks.streams.log.record_batch import Headers, Record
 from headworks.unit.calls import Endpoint, call_once
 
 TIMEOUT_S, RETRY_S = 2.0, 1.0
 SILENCE_FRACTION = 0.1  # heartbeats slow down as a silence grows, so that each device is found overdue in time
 UNNOTICED_S = 2.0  # for which records may have been arriving before `observe` notices that an outage has ended
 _NO_CADENCE = Cadence()
+
+
+class _Columns(NamedTuple):
+    """The records of a batch that count as readings."""
+
+    keys: list[bytes]
+    values: list[bytes]
+    headers: list[Headers]
+    times_ms: list[int]
+    numbers: Sequence[int]
+
+    @classmethod
+    def of(cls, frame: Frame, first_number: int) -> _Columns:
+        keys = cast(list[bytes], frame.keys) if all(frame.keys) else [key or b"" for key in frame.keys]
+        values = cast(list[bytes], frame.values)
+        numbers = range(first_number, first_number + len(frame))
+        columns = cls(keys, values, list(map(itemgetter(2), frame)), frame.timestamps_ms, numbers)
+        if all(values) and max(map(len, values)) <= RECORD_BYTES_MAX and max(map(len, keys)) <= KEY_BYTES_MAX:
+            return columns
+        return columns.picked([index for index, record in enumerate(frame) if _is_reading(record)])
+
+    def picked(self, indexes: list[int]) -> _Columns:
+        return _Columns._make([_picked(column, indexes) for column in self])
 
 
 class DeviceFeed:
@@ -81,28 +106,40 @@ class DeviceFeed:
 
     def add(self, records: Sequence[Record]) -> None:
         """Note records that the topic has stored."""
-        shape_in = self._fixed_shape if self.has_fixed_fields else shape_of
-        newest = {
-            (key or b"", shape_in(key, value), RETAINED in headers): (number, value, time_ms, headers)
-            for number, (key, value, headers, time_ms, _) in enumerate(records, self._number + 1)
-            if value and len(value) <= RECORD_BYTES_MAX and len(key or b"") <= KEY_BYTES_MAX
-        }
+        first_number = self._number + 1
         self._number += len(records)
         self._active_at = now_s = self._clock()
-        needs_cadence = not (self.has_fixed_fields and self._status.is_subscription)
-        latest = []
-        for (encoded_key, shape, is_retained), (number, value, time_ms, headers) in newest.items():
-            key = encoded_key.decode("utf-8", "replace")
-            if needs_cadence and (previous := self._latest.get(key, shape)):
-                gap_s = message_gap_s(now_s - previous.stored_s, (time_ms - previous.time_ms) / 1000)
-                cadence = after_gap(previous.cadence, gap_s, is_repetition=value == previous.value)
-            else:
-                cadence = _NO_CADENCE
-            rated = with_quality_field(value, headers) if needs_cadence and headers else value
-            latest.append(LatestRecord(key, shape, rated, time_ms, number, now_s, cadence, is_retained))
-        latest.sort(key=attrgetter("number"))
-        with self._lock:
-            self._latest.update(latest)
+        if records:
+            latest = self._newest(_Columns.of(Frame.of(records), first_number), now_s)
+            with self._lock:
+                self._latest.update(latest)
+
+    def _newest(self, columns: _Columns, now_s: float) -> list[LatestRecord]:
+        """The last live and the last retained record of each key and shape, in their order."""
+        shapes = self._shapes_in(columns)
+        retained = list(map(contains, columns.headers, repeat(RETAINED)))
+        if len(set(columns.keys)) < len(shapes):
+            identities = zip(columns.keys, shapes, retained, strict=True)
+            indexes = sorted(dict(zip(identities, range(len(shapes)), strict=True)).values())
+            columns = columns.picked(indexes)
+            shapes, retained = _picked(shapes, indexes), _picked(retained, indexes)
+        keys = list(map(bytes.decode, columns.keys, repeat("utf-8"), repeat("replace")))
+        values, times_ms = columns.values, columns.times_ms
+        cadences: Iterable[Cadence] = repeat(_NO_CADENCE)
+        if not (self.has_fixed_fields and self._status.is_subscription):
+            cadences = map(_cadence_after, self._latest.get_all(keys, shapes), values, times_ms, repeat(now_s))
+            if any(columns.headers):
+                values = list(map(with_quality_field, values, columns.headers))
+        fields = keys, shapes, values, times_ms, columns.numbers, repeat(now_s), cadences, retained
+        return list(map(LatestRecord, *fields))
+
+    def _shapes_in(self, columns: _Columns) -> list[int]:
+        if not self.has_fixed_fields:
+            return shapes_of(columns.values)
+        try:
+            return list(map(self._shapes.__getitem__, columns.keys))
+        except KeyError:
+            return list(map(self._fixed_shape, columns.keys, columns.values))
 
     def _fixed_shape(self, key: bytes | None, value: bytes) -> int:
         if (shape := self._shapes.get(key)) is None:
@@ -163,7 +200,7 @@ class DeviceFeed:
                 is_retained=RETAINED in record.headers,
             )
             for record in records
-            if record.value and len(record.value) <= RECORD_BYTES_MAX and len(record.key or b"") <= KEY_BYTES_MAX
+            if record.value and _is_reading(record)
             if mark.producer_id >= 0 or not is_imported(record)
         ]
 
@@ -204,3 +241,18 @@ class DeviceFeed:
         if self._status.is_exhaustive or not self._number:
             return HEARTBEAT_S
         return min(HEARTBEAT_S, SILENCE_FRACTION * (now_s - self._active_at))
+
+
+def _is_reading(record: Record) -> bool:
+    return 0 < len(record.value or b"") <= RECORD_BYTES_MAX and len(record.key or b"") <= KEY_BYTES_MAX
+
+
+def _picked(column: Sequence[Any], indexes: list[int]) -> list[Any]:
+    return list(map(column.__getitem__, indexes))
+
+
+def _cadence_after(previous: LatestRecord | None, value: bytes, time_ms: int, now_s: float) -> Cadence:
+    if previous is None:
+        return _NO_CADENCE
+    gap_s = message_gap_s(now_s - previous.stored_s, (time_ms - previous.time_ms) / 1000)
+    return after_gap(previous.cadence, gap_s, is_repetition=value == previous.value)

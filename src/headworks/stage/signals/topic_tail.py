@@ -7,7 +7,7 @@ current values (`stage/alarms/current_values.py`).
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import msgspec
 
@@ -27,6 +27,16 @@ def shape_of(_key: bytes | None, value: bytes) -> int:
         return zlib.crc32(",".join(_decode_fields(value)).encode())
     except (msgspec.DecodeError, ValueError, RecursionError):
         return 0
+
+
+def shapes_of(values: Sequence[bytes]) -> list[int]:
+    """`shape_of` for each value."""
+    try:
+        names = list(map(",".join, map(_decode_fields, values)))
+        shapes = {text: zlib.crc32(text.encode()) for text in set(names)}
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return [shape_of(None, value) for value in values]
+    return list(map(shapes.__getitem__, names))
 
 
 class NewestRecords:
