@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import pairwise
 
@@ -16,8 +17,8 @@ from hypothesis import strategies as st
 from paho.mqtt.properties import VariableByteIntegers
 
 from headworks.connectors.mqtt.runtime.packets import Message, PacketStream, acknowledgements
-from headworks.connectors.opcua.runtime.changes import parse_published
-from headworks.connectors.opcua.runtime.session import decode
+from headworks.connectors.opcua.runtime.changes import UNIFORM_CHANGES_MIN, parse_published
+from headworks.connectors.opcua.runtime.session import Reading, decode
 
 BLOBS = st.binary(max_size=20) | st.sampled_from([120, 127, 128, 16_380, 16_384]).map(bytes)
 MESSAGES = st.tuples(BLOBS, BLOBS, st.integers(0, 0xFFFF), st.sampled_from([0, 1, 8, 9]))
@@ -70,12 +71,14 @@ def test_acknowledgements_keep_their_order() -> None:
     assert acknowledgements([258, 1, 1]).hex() == "400201024002000140020001"
 
 
+def numbers(kind: int) -> st.SearchStrategy[ua.Variant]:
+    notation = f"<{'?bBhHiIqQfd'[kind - 1]}"
+    contents = st.binary(min_size=8, max_size=8) | st.just(b"\xff" * 8)
+    return contents.map(lambda data: ua.Variant(struct.unpack_from(notation, data)[0], ua.VariantType(kind)))
+
+
 TIMES = st.none() | st.datetimes(datetime(1601, 1, 1), timezones=st.just(UTC))
-NUMBERS = st.builds(
-    lambda kind, data: ua.Variant(struct.unpack_from(f"<{'?bBhHiIqQfd'[kind - 1]}", data)[0], ua.VariantType(kind)),
-    st.integers(1, 11),
-    st.binary(min_size=8, max_size=8) | st.just(b"\xff" * 8),
-)
+NUMBERS = st.integers(1, 11).flatmap(numbers)
 VALUES = st.builds(
     ua.DataValue,
     NUMBERS | st.sampled_from([None, "text", [1.5, 2.5], b"\0"]).map(ua.Variant),
@@ -97,21 +100,30 @@ def response_with(values: list[ua.DataValue]) -> bytes:
     return struct_to_binary(response.Parameters)
 
 
-@given(st.lists(VALUES, max_size=8))
+@st.composite
+def scans(draw: st.DrawFn) -> list[ua.DataValue]:
+    """Values of one type and with the same parts, among which one may differ."""
+    first, kind = draw(VALUES), draw(st.integers(1, 11))
+    values = [replace(first, Value=draw(numbers(kind))) for _ in range(UNIFORM_CHANGES_MIN)]
+    for other in draw(st.lists(VALUES | TIMES.map(lambda at: replace(values[0], SourceTimestamp=at)), max_size=1)):
+        values.insert(draw(st.integers(0, len(values))), other)
+    return values
+
+
+@given(st.lists(VALUES, max_size=8) | scans())
 def test_opcua_changes_equal_those_of_asyncua(values: list[ua.DataValue]) -> None:
     data = response_with(values)
     expected = struct_from_binary(ua.PublishResult, Buffer(data)).NotificationMessage.NotificationData
     subscription_id, message = parse_published(Buffer(data))
-    assert repr(message.changes) == repr(
-        [(item.ClientHandle, decode(item.Value)) for item in expected[0].MonitoredItems] * 2
-    )
+    changes = [(handle, Reading(value, *rest)) for handle, value, rest in zip(*message.changes, strict=True)]
+    assert repr(changes) == repr([(item.ClientHandle, decode(item.Value)) for item in expected[0].MonitoredItems] * 2)
     assert (subscription_id, message.number, message.status) == (5, 9, "BadTimeout")
 
 
-@given(st.lists(VALUES, max_size=3), st.integers(0, 200))
+@given(st.lists(VALUES, max_size=3) | scans(), st.integers(0, 500))
 def test_a_truncated_opcua_response_is_never_read_in_part(values: list[ua.DataValue], length: int) -> None:
     with suppress(ua.UaError):
-        assert len(parse_published(Buffer(response_with(values)[:length]))[1].changes) == 2 * len(values)
+        assert len(parse_published(Buffer(response_with(values)[:length]))[1].changes.values) == 2 * len(values)
 
 
 def test_a_split_mqtt_message_is_returned_with_its_last_byte() -> None:

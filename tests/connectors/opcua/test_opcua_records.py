@@ -4,34 +4,64 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 from random import Random
+from typing import Any
 
-from headworks.connectors.opcua.runtime.session import Reading
+import msgspec
+
+from headworks.connectors.opcua.runtime.change_records import ChangeColumns
+from headworks.connectors.opcua.runtime.session import Circumstances, stored_value
+from headworks.connectors.opcua.runtime.subscription import Updates
 from headworks.connectors.opcua.runtime.variables import Variable
+from headworks.stage.signals.device_time import stamp
 from headworks.streams.log.record_batch import Record
 from support.opcua_reader import Reader
 
 NOW = datetime(2027, 1, 15, tzinfo=UTC)
 TIMES = (None, datetime(1999, 1, 1, tzinfo=UTC), *(NOW + timedelta(seconds=s) for s in (0, -0.1, -90, 90, 400)))
-VALUES = (1.5, -0.0, 7, True, 2**63 + 1, "on", None)
+VALUES = (1.5, -0.0, 7, True, 2**63 + 1, "on", '}\n"é', None)
 STATUSES = ("Good", "Good", "GoodClamped", "UncertainInitialValue", "BadNotConnected")
+NOW_MS = int(NOW.timestamp() * 1000)
+Row = tuple[Variable, Any, Circumstances, bool]
 
 
-def records_of(batch_size: int) -> tuple[list[Record], str]:
-    source, chance = Reader("opc.tcp://127.0.0.1:4840", {}).source, Random(0)
+def generated_rows() -> list[Row]:
+    chance = Random(0)
     variables = [Variable(f"v{n}", f"i={n}", "", {"unit": "bar"} if n % 2 else {}) for n in range(4)]
-    updates, circumstances = [], [STATUSES[0], NOW, True]
+    rows, circumstances = [], [STATUSES[0], NOW, True]
     for _ in range(1000):
-        changed = chance.randrange(6)  # otherwise they stay the same
+        changed = chance.randrange(12)  # otherwise they stay the same
         if changed < len(circumstances):
             circumstances[changed] = chance.choice((STATUSES, TIMES, (True, False))[changed])
         status, source_time, is_change = circumstances
-        updates.append((chance.choice(variables), Reading(chance.choice(VALUES), status, source_time), is_change))
-    batches = (updates[start : start + batch_size] for start in range(0, len(updates), batch_size))
-    records = [record for batch in batches for record in source._records(batch, int(NOW.timestamp() * 1000))]
-    return records, source.current_warning()
+        rows.append((chance.choice(variables), chance.choice(VALUES), Circumstances(status, source_time), is_change))
+    return rows
+
+
+def records_of(batch_size: int) -> tuple[list[Record], list[str]]:
+    """With the warning after every 100 records."""
+    source, rows = Reader("opc.tcp://127.0.0.1:4840", {}).source, generated_rows()
+    records, warnings = [], []
+    for start in range(0, len(rows), batch_size):
+        updates = Updates._make(map(list, zip(*rows[start : start + batch_size], strict=True)))
+        records += source._records(ChangeColumns(updates, NOW_MS))
+        if len(records) % 100 == 0:
+            warnings.append(source.current_warning())
+    return records, warnings
 
 
 def test_the_size_of_a_batch_changes_no_record() -> None:
-    records, warning = records_of(100)
-    assert (records, warning) == records_of(1)
+    records, warnings = records_of(100)
+    assert (records, warnings) == records_of(4) == records_of(1)
     assert len({record.headers for record in records}) > 1  # some are out of order
+    assert len(set(warnings)) > 1
+
+
+def test_a_record_is_the_json_of_its_fields() -> None:
+    for record, (variable, raw, circumstances, is_change) in zip(records_of(100)[0], generated_rows(), strict=True):
+        value, (status, source_time, _), quality = stored_value(raw), circumstances, circumstances.quality
+        fields = {"value": None, "text": value} if isinstance(value, str) else {"value": value, "text": None}
+        fields |= {"quality": quality, "status": status, "source_time": source_time}
+        has_device_time = source_time and is_change and quality != "bad"
+        time_ms, _ = stamp(fields, round(source_time.timestamp() * 1000) if has_device_time else NOW_MS, NOW_MS)
+        expected = variable.name.encode(), msgspec.json.encode(fields | variable.columns), time_ms
+        assert (record.key, record.value, record.timestamp_ms) == expected

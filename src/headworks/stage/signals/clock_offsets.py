@@ -45,7 +45,7 @@ class ClockOffsets:
     def observe(self, name: str, device_ms: int, arrival_ms: int) -> None:
         """Note a reading. A correct timestamp ends the warning about its clock."""
         behind_ms = arrival_ms - device_ms
-        if -OFFSET_MS_MAX <= behind_ms <= self._behind_ms_max:
+        if self._is_tolerated(behind_ms):
             self._clocks.pop(name, None)
             return
         clock = self._clocks.pop(name, None)
@@ -57,6 +57,13 @@ class ClockOffsets:
         self._clocks[name] = clock
         if len(self._clocks) > CLOCKS_MAX:
             del self._clocks[next(iter(self._clocks))]
+
+    def is_news(self, device_ms: int, arrival_ms: int) -> bool:
+        """Whether `observe` can have an effect for a reading with these times."""
+        return bool(self._clocks) or not self._is_tolerated(arrival_ms - device_ms)
+
+    def _is_tolerated(self, behind_ms: int) -> bool:
+        return -OFFSET_MS_MAX <= behind_ms <= self._behind_ms_max
 
     def _has_moved(self, clock: _WrongClock, device_ms: int, behind_ms: int) -> bool:
         """A reported offset tolerates more, so that the text of the warning stays the same."""

@@ -7,7 +7,8 @@ booleans are therefore read here. Every other value, and the rest of the respons
 from __future__ import annotations
 
 import struct
-from functools import lru_cache, partial
+from functools import lru_cache
+from itertools import chain
 from math import isfinite
 from typing import NamedTuple
 
@@ -19,22 +20,36 @@ from asyncua.ua.uaerrors import UaStructParsingError
 from asyncua.ua.uatypes import win_epoch_to_datetime
 
 from headworks.connector_api.float32 import float32_text
-from headworks.connectors.opcua.runtime.session import Reading, decode
+from headworks.connectors.opcua.runtime.session import Circumstances, Value, decode
 
-Change = tuple[int, Reading]  # with the client handle
 _DATA_CHANGE = ua.NodeId(ua.Int32(ObjectIds.DataChangeNotification_Encoding_DefaultBinary))
 _SCALARS = dict(enumerate("?bBhHiIqQfd", 1))  # by variant type
 _FLOAT = 10
+UNIFORM_CHANGES_MIN = 8  # fewer are read faster one by one
 _VALUE, _STATUS, _SOURCE_TIME, _SERVER_TIME, _SOURCE_PICOSECONDS, _SERVER_PICOSECONDS = (1 << bit for bit in range(6))
 _YEAR_1602 = 365 * 86400 * 10**7  # in ticks; an earlier time means "none"
-_new_reading = partial(tuple.__new__, Reading)  # twice as fast as `Reading(…)`
+
+
+class Changes(NamedTuple):
+    """Readings as columns, with the client handles of their items."""
+
+    handles: list[int]
+    values: list[Value]
+    circumstances: list[Circumstances]
+
+    def add(self, item: ua.MonitoredItemNotification) -> None:
+        """Append a change that asyncua has decoded."""
+        reading = decode(item.Value)
+        self.handles.append(item.ClientHandle)
+        self.values.append(reading.value)
+        self.circumstances.append(Circumstances.of(reading))
 
 
 class Message(NamedTuple):
     """A notification message. `status` is that of its subscription."""
 
     number: int
-    changes: list[Change]
+    changes: Changes
     is_keep_alive: bool
     status: str
 
@@ -56,39 +71,63 @@ def parse_message(data: Buffer) -> Message:
 
 def _message(data: Buffer) -> Message:
     number, count = struct.unpack("<I8xi", data.read(16))
-    changes, status = list[Change](), "Good"
+    changes, status = Changes([], [], []), "Good"
     for _ in range(count):
         body = data.copy()
         is_data_change = nodeid_from_binary(body) == _DATA_CHANGE and body.read(1) == b"\x01"
         if is_data_change and (size_bytes := int.from_bytes(body.read(4), "little", signed=True)) > 0:
-            changes += _changes(bytes(body.read(size_bytes)))
+            content = bytes(body.read(size_bytes))
+            if not _add_uniform(changes, content):
+                _add_each(changes, content)
             data = body
         elif isinstance(notification := extensionobject_from_binary(data), ua.DataChangeNotification):
-            changes += [(item.ClientHandle, decode(item.Value)) for item in notification.MonitoredItems or ()]
+            for item in notification.MonitoredItems or ():
+                changes.add(item)
         elif isinstance(notification, ua.StatusChangeNotification):
             status = notification.Status.name
     return Message(number, changes, count <= 0, status)
 
 
-def _changes(body: bytes) -> list[Change]:
-    changes, at = list[Change](), 4
-    previous_ticks, source_time = 0, None  # the variables of one scan share their time
+def _add_uniform(changes: Changes, body: bytes) -> bool:
+    """Add all changes at once, if they are good numbers of one type with the same parts."""
+    count = int.from_bytes(body[:4], "little", signed=True)
+    if count < UNIFORM_CHANGES_MIN or not (layout := _layout(mask := body[8], variant_type := body[9])):
+        return False
+    step, end = layout.size, 4 + count * layout.size
+    if body[8:end:step].count(mask) != count or body[9:end:step].count(variant_type) != count:
+        return False
+    cells = list(chain.from_iterable(layout.iter_unpack(body[4:end])))
+    handles, values, statuses, ticks = (cells[column::4] for column in range(4))
+    if len(handles) < count or any(statuses) or not isfinite(sum(values)):
+        return False
+    by_ticks = {item: _good_at(item) for item in set(ticks)}
+    changes.handles.extend(handles)
+    changes.values.extend(map(float, map(float32_text, values)) if variant_type == _FLOAT else values)
+    changes.circumstances.extend(map(by_ticks.__getitem__, ticks))
+    return True
+
+
+def _add_each(changes: Changes, body: bytes) -> None:
+    at = 4
+    previous_ticks, circumstances = 0, _good_at(0)  # the variables of one scan share their time
     for _ in range(int.from_bytes(body[:4], "little", signed=True)):
         if layout := _layout(body[at + 4], variant_type := body[at + 5]):
             handle, value, status, ticks = layout.unpack_from(body, at)
             if not status and isfinite(value):
                 if ticks != previous_ticks:
-                    previous_ticks = ticks
-                    source_time = win_epoch_to_datetime(ticks) if ticks and ticks >= _YEAR_1602 else None
-                value = float(float32_text(value)) if variant_type == _FLOAT else value
-                changes.append((handle, _new_reading((value, "Good", source_time, False))))
+                    previous_ticks, circumstances = ticks, _good_at(ticks)
+                changes.handles.append(handle)
+                changes.values.append(float(float32_text(value)) if variant_type == _FLOAT else value)
+                changes.circumstances.append(circumstances)
                 at += layout.size
                 continue
         rest = Buffer(body, at)
-        item = struct_from_binary(ua.MonitoredItemNotification, rest)
-        changes.append((item.ClientHandle, decode(item.Value)))
+        changes.add(struct_from_binary(ua.MonitoredItemNotification, rest))
         at = len(body) - len(rest)
-    return changes
+
+
+def _good_at(ticks: int) -> Circumstances:
+    return Circumstances("Good", win_epoch_to_datetime(ticks) if ticks and ticks >= _YEAR_1602 else None)
 
 
 @lru_cache(maxsize=256)

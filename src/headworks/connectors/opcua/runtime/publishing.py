@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from asyncua import ua
 from asyncua.ua.uaerrors import UaError, UaStatusCodeError
 
-from headworks.connectors.opcua.runtime.changes import Change, Message, parse_message, parse_published
+from headworks.connectors.opcua.runtime.changes import Changes, Message, parse_message, parse_published
 from headworks.connectors.opcua.runtime.limits import status_of
 from headworks.connectors.opcua.runtime.session import TIMEOUT_S, OpcUaSession, cancel_all, concerns_session
 
@@ -79,9 +79,9 @@ class _Stream:
 
 
 class PublishLoop:
-    """Passes the changes of each message to `on_changes`, and an empty list for a keep-alive."""
+    """Passes the changes of each message to `on_changes`, and none for a keep-alive."""
 
-    def __init__(self, session: OpcUaSession, on_changes: Callable[[list[Change]], None]) -> None:
+    def __init__(self, session: OpcUaSession, on_changes: Callable[[Changes], None]) -> None:
         self._session = session
         self._on_changes = on_changes
         self._streams: dict[int, _Stream] = {}  # by subscription id
@@ -150,7 +150,7 @@ class PublishLoop:
             if not await self._republish(subscription_id):
                 raise MessagesLost(missing)
         if message.is_keep_alive:
-            self._on_changes([])
+            self._on_changes(Changes([], [], []))
         elif stream.sequence.accept(message.number):
             self._deliver(subscription_id, message)
 

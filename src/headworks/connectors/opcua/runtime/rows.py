@@ -8,6 +8,7 @@ import msgspec
 
 from headworks.connector_api.lists.device_lists import column_types
 from headworks.connector_api.polling.fields import RESERVED
+from headworks.connectors.opcua.runtime.session import stored_value
 from headworks.connectors.opcua.runtime.variables import Variable
 from headworks.model.records.field_types import FLOAT64, TEXT, FieldType
 from headworks.records.typed_records import types_header
@@ -37,10 +38,10 @@ class SampledRow:
         """None until each variable has a value or has failed. A field's type is that of its last value."""
         fields, qualities, changed_types = dict(self._columns), set(), {}
         for name, variable in self._variables.items():
-            if (reading := variable.latest) is None:
+            if variable.circumstances is None:
                 return None
-            fields[name] = value = reading.stored_value
-            qualities.add(reading.quality)
+            fields[name] = value = stored_value(variable.value)
+            qualities.add(variable.circumstances.quality)
             if value is not None and self._types.get(name) is not (kind := TEXT if isinstance(value, str) else FLOAT64):
                 changed_types[name] = kind
         if changed_types:

@@ -47,12 +47,13 @@ FAILURES = (OSError, ValueError, InvalidSignature, UaError)  # of a session
 _CHANNEL_FAILURES = ("BadSecureChannel", "BadTcp", "BadConnectionClosed", "BadCommunicationError")
 _NO_TIME_YEAR = 1601
 OVERFLOW_BITS = 0x480  # of a status code: the server has dropped earlier changes
+Value = float | str | None
 
 
 class Reading(NamedTuple):
     """`value` is None if the quality is bad."""
 
-    value: float | str | None
+    value: Value
     status: str
     source_time: datetime | None = None
     follows_overflow: bool = False
@@ -60,16 +61,37 @@ class Reading(NamedTuple):
     @property
     def quality(self) -> str:
         """The severity of the status code."""
-        if self.status == "Good":
-            return "good"
-        return next((word for word in ("good", "uncertain") if self.status.lower().startswith(word)), "bad")
+        return _quality(self.status)
+
+
+class Circumstances(NamedTuple):
+    """A `Reading` without its value. The readings of one scan share it."""
+
+    status: str
+    source_time: datetime | None = None
+    follows_overflow: bool = False
+
+    @classmethod
+    def of(cls, reading: Reading) -> Circumstances:
+        return cls(*reading[1:])
 
     @property
-    def stored_value(self) -> float | str | None:
-        """Booleans are 0 and 1, and an integer that a float cannot hold is text."""
-        if not isinstance(value := self.value, int):
-            return value
-        return int(value) if abs(value) < 1 << 32 or fits(value, FLOAT64) else str(value)
+    def quality(self) -> str:
+        """The severity of the status code."""
+        return _quality(self.status)
+
+
+def _quality(status: str) -> str:
+    if status == "Good":
+        return "good"
+    return next((word for word in ("good", "uncertain") if status.lower().startswith(word)), "bad")
+
+
+def stored_value(value: Value) -> Value:
+    """Booleans are 0 and 1, and an integer that a float cannot hold is text."""
+    if not isinstance(value, int):
+        return value
+    return int(value) if abs(value) < 1 << 32 or fits(value, FLOAT64) else str(value)
 
 
 def decode(data: ua.DataValue) -> Reading:

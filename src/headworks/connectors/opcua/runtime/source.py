@@ -1,6 +1,6 @@
 """An OPC UA subscription as a source: one record per change of a variable, and one live value per variable.
 
-Read next: `subscription.py`, and `rows.py` for the option `sample`.
+Read next: `subscription.py`, `change_records.py`, and `rows.py` for the option `sample`.
 """
 
 from __future__ import annotations
@@ -8,25 +8,24 @@ from __future__ import annotations
 import asyncio
 import time
 from datetime import datetime
-from functools import partial
-from typing import Any
+from itertools import repeat
+from operator import attrgetter
 
-import msgspec
 from asyncua.ua.uaerrors import UaStatusCodeError
 
 from headworks.connector_api.lists.device_lists import column_types
 from headworks.connectors.opcua.runtime.browsing import unlisted_warning, variable_table
+from headworks.connectors.opcua.runtime.change_records import ChangeColumns
 from headworks.connectors.opcua.runtime.limits import status_of
 from headworks.connectors.opcua.runtime.monitored_items import MonitoredItems
 from headworks.connectors.opcua.runtime.rows import SampledRow, sampled_rows
-from headworks.connectors.opcua.runtime.session import OpcUaSession, Reading, connected
-from headworks.connectors.opcua.runtime.subscription import OpcUaSubscription, Update
+from headworks.connectors.opcua.runtime.session import Circumstances, OpcUaSession, connected
+from headworks.connectors.opcua.runtime.subscription import OpcUaSubscription, Updates
 from headworks.connectors.opcua.runtime.variables import Variable, declared_variables, subtree_variables
 from headworks.foundation.durations import duration
 from headworks.model.records.field_types import FLOAT64, TEXT, FieldType
 from headworks.model.signals.device_readings import DeviceFault, SourceStatus
 from headworks.native import event_loop
-from headworks.records.event_order import ORDER_HEADER
 from headworks.records.typed_records import types_header
 from headworks.stage.interface import Preview
 from headworks.stage.live_source import Connection
@@ -34,14 +33,11 @@ from headworks.stage.missed_input import Cause, PollSchedule
 from headworks.stage.route import Route
 from headworks.stage.signals.background_source import BackgroundSource, first_few
 from headworks.stage.signals.clock_offsets import OFFSET_MS_MAX, ClockOffsets
-from headworks.stage.signals.device_time import ARRIVAL_TYPES, stamp
+from headworks.stage.signals.device_time import ARRIVAL_TYPES
 from headworks.stage.signals.named_values import publish_values
 from headworks.streams.log.record_batch import Record
 
 _TYPES = {"value": FLOAT64, "text": TEXT, "quality": TEXT, "status": TEXT, "source_time": FieldType("timestamptz")}
-_new_record = partial(tuple.__new__, Record)  # twice as fast as `Record(…)`
-# The fields of a record, its time, the device's time if that counts, and why the device's time is implausible.
-_Stamped = tuple[dict[str, Any], int, int | None, str]
 
 
 class OpcUaSource(BackgroundSource):
@@ -72,6 +68,7 @@ class OpcUaSource(BackgroundSource):
             self.units = {item.name: unit for item in variables if (unit := item.columns.get("unit"))} | self.units
         self._clock_problems: dict[str, str] = {}  # by variable
         self._started_at = 0.0
+        self._read_variables = list[Variable]()  # the subscription's list, once each variable has had a reading
         self._is_list = bool(route.spec.tags) or "subtree" in route.source.options
 
     async def collect(self) -> None:
@@ -84,7 +81,7 @@ class OpcUaSource(BackgroundSource):
     async def _sample_rows(self) -> None:
         """The first sample waits for the initial values."""
         subscription, schedule = self._subscription, PollSchedule(self._sample_s)
-        while not (subscription.variables and all(variable.latest for variable in subscription.variables)):
+        while not (subscription.variables and all(variable.circumstances for variable in subscription.variables)):
             await asyncio.sleep(0.05)
         variables, rows = list[Variable](), list[SampledRow]()
         while True:
@@ -102,21 +99,26 @@ class OpcUaSource(BackgroundSource):
         is_sampled_late = self._sample_s and connection.recovery == "history"
         self.connection = connection._replace(recovery="values") if is_sampled_late else connection
 
-    def _on_updates(self, updates: list[Update], age_s: float) -> None:
-        now_ms = time.time_ns() // 1_000_000 - int(age_s * 1000)
+    def _on_updates(self, updates: Updates, age_s: float) -> None:
+        changes = ChangeColumns(updates, time.time_ns() // 1_000_000 - int(age_s * 1000))
         if not self._sample_s:
             if self._delay_s != self._subscription.delay_s:
                 self._delay_s = self._subscription.delay_s
                 self._source_clocks = ClockOffsets(self._delay_s)
-            self._count_missed(updates)
-            self.emit(self._records(updates, now_ms))
-        at = now_ms / 1000
-        publish_values(
-            [
-                (f"{self._prefix}.{variable.name}", reading.value, at, reading.quality)
-                for variable, reading, _ in updates
-            ]
-        )
+            if overflows := changes.of_scans("follows_overflow").count(True):
+                self.lose(Cause.OVERFLOWS, overflows, "a queue of the server overflowed")
+            if self.previous_run_at and not all(updates.are_changes):
+                self._count_missed(updates)
+            self.emit(self._records(changes))
+        names, at = self._value_names(updates.variables), changes.arrival_ms / 1000
+        publish_values(list(zip(names, changes.values, repeat(at), changes.of_scans("quality"))))
+
+    def _value_names(self, variables: list[Variable]) -> list[str]:
+        if not all(names := list(map(attrgetter("value_name"), variables))):
+            for variable in variables:
+                variable.value_name = f"{self._prefix}.{variable.name}"
+            return [variable.value_name for variable in variables]
+        return names
 
     def _on_server_time(self, server_time: datetime) -> None:
         """Once the server's clock has been set, earlier changes say nothing about it, and the next may be far off."""
@@ -127,37 +129,34 @@ class OpcUaSource(BackgroundSource):
         self._server_offset_ms = now_ms - server_ms
         self._server_clock.observe(self.address.shown, server_ms, now_ms)
 
-    def _count_missed(self, updates: list[Update]) -> None:
+    def _count_missed(self, updates: Updates) -> None:
         """A first value that is newer than the previous run shows that the variable has changed in between."""
-        if overflows := sum([reading.follows_overflow for _, reading, _ in updates]):
-            self.lose(Cause.OVERFLOWS, overflows, "a queue of the server overflowed")
-        for variable, reading, is_change in updates if self.previous_run_at else ():
-            if not (is_change or variable.is_compared) and reading.source_time:
+        for variable, _, (_, source_time, _), is_change in zip(*updates, strict=True):
+            if not (is_change or variable.is_compared) and source_time:
                 variable.is_compared = True
-                if reading.source_time.timestamp() > self.previous_run_at:
+                if source_time.timestamp() > self.previous_run_at:
                     self.missed.restarted(1, self._started_at - self.previous_run_at - self.interval_s)
 
-    def _records(self, updates: list[Update], arrival_ms: int) -> list[Record]:
-        """The changes of one scan have the same status and time, so most of their fields are computed once."""
-        records, previous = [], None
-        for variable, reading, is_change in updates:
-            if (circumstances := (reading.status, reading.source_time, is_change)) != previous:
-                previous = circumstances
-                fields, time_ms, device_ms, reason = _stamped(reading, arrival_ms, is_change=is_change)
-            value = reading.value if type(reading.value) is float else reading.stored_value
-            fields["value"], fields["text"] = (None, value) if isinstance(value, str) else (value, None)
-            if device_ms is not None:
-                self._source_clocks.observe(variable.name, device_ms, arrival_ms)
-            if reason:
-                self._clock_problems[variable.name] = reason
-            elif self._clock_problems:
+    def _records(self, changes: ChangeColumns) -> list[Record]:
+        self._check_clocks(changes)
+        return changes.frame(self._headers, self._delay_s)
+
+    def _check_clocks(self, changes: ChangeColumns) -> None:
+        """While all clocks are right, no variable needs to be looked at."""
+        clocks, arrival_ms = self._source_clocks, changes.arrival_ms
+        has_news = self._clock_problems or any(
+            scan.clock_problem or (scan.device_ms is not None and clocks.is_news(scan.device_ms, arrival_ms))
+            for scan in changes.distinct_scans
+        )
+        if not has_news:
+            return
+        for variable, scan in zip(changes.variables, changes.scans, strict=True):
+            if scan.device_ms is not None:
+                clocks.observe(variable.name, scan.device_ms, arrival_ms)
+            if scan.clock_problem:
+                self._clock_problems[variable.name] = scan.clock_problem
+            else:
                 self._clock_problems.pop(variable.name, None)
-            headers = self._headers
-            if (order_ms := variable.order.advance(time_ms, arrival_ms, self._delay_s)) != time_ms:
-                headers += ((ORDER_HEADER, b"%d" % order_ms),)
-            data = msgspec.json.encode(fields | variable.columns if variable.columns else fields)
-            records.append(_new_record((variable.name.encode(), data, headers, time_ms, -1)))
-        return records
 
     @property
     def advice(self) -> str:
@@ -165,7 +164,7 @@ class OpcUaSource(BackgroundSource):
 
     def status(self) -> SourceStatus:
         subscription = self._subscription
-        outage, variables = subscription.problem, subscription.variables
+        outage = subscription.problem
         by_device = dict[str, list[str]]()
         for variable, text in () if outage else self._bad_variables():
             if not _awaits_value(variable):
@@ -175,17 +174,25 @@ class OpcUaSource(BackgroundSource):
             faults={key: DeviceFault(f"no value for {first_few(texts)}") for key, texts in by_device.items()},
             is_list=self._is_list,
             is_exhaustive=True,
-            is_starting=not variables or any(map(_awaits_value, variables)),
+            is_starting=self._is_starting(),
             reports_changes=not self._sample_s,
             every_s=self._sample_s,
         )
 
+    def _is_starting(self) -> bool:
+        variables = self._subscription.variables
+        if variables is not self._read_variables:
+            if not variables or any(map(_awaits_value, variables)):
+                return True
+            self._read_variables = variables
+        return any(map(_awaits_value, self._subscription.bad_variables))
+
     def _bad_variables(self) -> list[tuple[Variable, str]]:
         """The variables without a value, each with its name and status."""
         return [
-            (variable, f"{variable.name} ({reading.status})")
-            for variable in self._subscription.variables
-            if (reading := variable.latest) and reading.value is None and reading.quality == "bad"
+            (variable, f"{variable.name} ({latest.status})")
+            for variable in self._subscription.bad_variables
+            if (latest := variable.circumstances) and latest.quality == "bad"
         ]
 
     def current_warning(self) -> str:
@@ -220,34 +227,21 @@ class OpcUaSource(BackgroundSource):
                 warnings.append(unlisted_warning(unlisted))
             readings = await session.read(await session.nodes_of([item.node_id for item in variables]))
             warnings += await _try_subscribing(session, variables)
-        now_ms, updates = time.time_ns() // 1_000_000, list[Update]()
+        now_ms, updates = time.time_ns() // 1_000_000, Updates(variables, [], [], [False] * len(variables))
         for variable, reading in zip(variables, readings, strict=True):
-            variable.latest = reading
-            updates.append((variable, reading, False))
-        records = self._records(updates, now_ms)
+            variable.value, variable.circumstances = reading.value, Circumstances.of(reading)
+            updates.values.append(variable.value)
+            updates.circumstances.append(variable.circumstances)
+        records = self._records(ChangeColumns(updates, now_ms)) if variables else []
         if self._sample_s:
             records = [record for row in sampled_rows(variables, self._prefix) if (record := row.record(now_ms))]
         return Preview(records, rows, "; ".join(filter(None, warnings)))
 
 
-def _stamped(reading: Reading, arrival_ms: int, *, is_change: bool) -> _Stamped:
-    """Separate fields keep `value` numeric."""
-    fields: dict[str, Any] = {
-        "value": None,
-        "text": None,
-        "quality": reading.quality,
-        "status": reading.status,
-        "source_time": reading.source_time,
-    }
-    source_time = reading.source_time if is_change and reading.quality != "bad" else None
-    device_ms = round(source_time.timestamp() * 1000) if source_time else None
-    time_ms, reason = stamp(fields, arrival_ms if device_ms is None else device_ms, arrival_ms)
-    return fields, time_ms, device_ms, reason
-
-
 def _awaits_value(variable: Variable) -> bool:
     """Whether the current session has yet to deliver the variable's first value."""
-    return variable.latest is None or (variable.is_initial and variable.latest.status == "BadNotConnected")
+    latest = variable.circumstances
+    return latest is None or (variable.is_initial and latest.status == "BadNotConnected")
 
 
 async def _try_subscribing(session: OpcUaSession, variables: list[Variable]) -> list[str]:

@@ -13,16 +13,19 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable
 from datetime import datetime
+from itertools import compress
+from typing import NamedTuple
 
 from headworks.connectors.opcua.runtime.browsing import BrowsePath, is_below
-from headworks.connectors.opcua.runtime.changes import Change
+from headworks.connectors.opcua.runtime.changes import Changes
 from headworks.connectors.opcua.runtime.monitored_items import MonitoredItems
 from headworks.connectors.opcua.runtime.publishing import MessagesLost, PublishLoop
 from headworks.connectors.opcua.runtime.revisions import Revisions, requested_timing
 from headworks.connectors.opcua.runtime.session import (
     FAILURES,
+    Circumstances,
     OpcUaSession,
-    Reading,
+    Value,
     cancel_all,
     connected,
     is_interruption,
@@ -42,7 +45,15 @@ CHECKED_MAX = 1000  # silent variables that one check reads
 BROWSE_S = 600.0  # between searches for new variables in a subtree
 RESUME_S = 10.0  # for so long, an interruption is not recorded
 RESUME_RETRY_S = 0.5
-Update = tuple[Variable, Reading, bool]  # and whether that is a change rather than a state
+
+
+class Updates(NamedTuple):
+    """Readings as columns."""
+
+    variables: list[Variable]
+    values: list[Value]
+    circumstances: list[Circumstances]
+    are_changes: list[bool]  # rather than states
 
 
 class OpcUaSubscription:
@@ -61,14 +72,17 @@ class OpcUaSubscription:
         variables: list[Variable],
         missed: MissedInput,
         *,
-        on_updates: Callable[[list[Update], float], None],
+        on_updates: Callable[[Updates, float], None],
         on_time: Callable[[datetime], None] | None,
         on_connection: Callable[[Connection], None] = lambda _: None,
     ) -> None:
         self._address, self._missed = address, missed
         self._on_updates, self._on_time = on_updates, on_time
         self._on_connection = on_connection
-        self.variables = variables
+        self.variables = list[Variable]()
+        self.bad_variables = list[Variable]()  # those of them whose latest reading is bad, in the same order
+        self._bad_positions = set[int]()
+        self._list(variables)
         self.problem, self._failures = "", 0  # of the connection
         self.revisions = Revisions()
         self.unlisted: dict[BrowsePath, str] = {}
@@ -77,6 +91,23 @@ class OpcUaSubscription:
         self._check = 0
         self._browse_at = 0.0
         self._interrupted_at: float | None = None  # until the next message, or until the gap is recorded
+
+    def _list(self, variables: list[Variable]) -> None:
+        for variable in self.variables:
+            variable.position = -1
+        for position, variable in enumerate(variables):
+            variable.position = position
+        self.variables = variables
+        self._bad_positions.clear()
+        self._note_qualities(variables)
+
+    def _note_qualities(self, variables: list[Variable]) -> None:
+        for variable in variables:
+            if variable.position >= 0 and variable.circumstances and variable.circumstances.quality == "bad":
+                self._bad_positions.add(variable.position)
+            else:
+                self._bad_positions.discard(variable.position)
+        self.bad_variables = list(map(self.variables.__getitem__, sorted(self._bad_positions)))
 
     async def run(self) -> None:
         """Subscribe, and reconnect until cancelled."""
@@ -167,7 +198,7 @@ class OpcUaSubscription:
         for key, variable in list(former.items()):
             if variable.node_id not in listed and is_below(variable.path, self.unlisted):
                 variables.append(former.pop(key))
-        self.variables = variables
+        self._list(variables)
         for handle, item in list(self._items.by_handle.items()):
             if (item.variable.name, item.variable.node_id) in former:
                 await self._unsubscribe(handle, "BadNodeIdUnknown")
@@ -199,35 +230,49 @@ class OpcUaSubscription:
         await self._items.remove(handle)
         self._fail([(variable, status)])
 
-    def _on_changes(self, changes: list[Change]) -> None:
-        """Some servers repeat the latest values when a session is resumed."""
-        may_repeat = self._session.was_resumed
+    def _on_changes(self, changes: Changes) -> None:
         self._interrupted_at = None
-        items, updates = self._items.by_handle, []
-        for handle, reading in changes:
-            if item := items.get(handle):
-                variable = item.variable
-                if may_repeat and not variable.is_initial and reading == variable.latest:
-                    continue
-                updates.append((variable, reading, not variable.is_initial))
-                variable.is_initial = False
-                variable.verified_in = self._check
-        self._record(updates)
+        items, check = self._items.by_handle, self._check
+        if self._session.was_resumed or not all(map(items.__contains__, changes.handles)):
+            is_new = list(map(self._is_new, *changes))
+            changes = Changes._make([list(compress(column, is_new)) for column in changes])
+        variables, are_changes = [items[handle].variable for handle in changes.handles], list[bool]()
+        for variable in variables:
+            are_changes.append(not variable.is_initial)
+            variable.is_initial = False
+            variable.verified_in = check
+        self._record(Updates(variables, changes.values, changes.circumstances, are_changes))
+
+    def _is_new(self, handle: int, value: Value, circumstances: Circumstances) -> bool:
+        """Some servers repeat the latest values when a session is resumed."""
+        if (item := self._items.by_handle.get(handle)) is None:
+            return False
+        variable = item.variable
+        may_repeat = self._session.was_resumed and not variable.is_initial
+        return not (may_repeat and value == variable.value and circumstances == variable.circumstances)
 
     def _fail(self, statuses: Iterable[tuple[Variable, str]], age_s: float = 0.0) -> None:
-        updates = [(variable, Reading(None, status), False) for variable, status in statuses]
-        for variable, _, _ in updates:
+        variables, circumstances = list[Variable](), list[Circumstances]()
+        for variable, status in statuses:
             variable.is_monitored, variable.is_initial = False, True
-        self._record(updates, age_s)
+            variables.append(variable)
+            circumstances.append(Circumstances(status))
+        self._record(Updates(variables, [None] * len(variables), circumstances, [False] * len(variables)), age_s)
 
-    def _record(self, updates: list[Update], age_s: float = 0.0) -> None:
+    def _record(self, updates: Updates, age_s: float = 0.0) -> None:
         """A repeated bad status is dropped."""
-        new = []
-        for update in updates:
-            variable, reading, _ = update
-            previous, variable.latest, variable.stale_checks = variable.latest, reading, 0
-            is_repeated = previous is not None and reading.status != "Good" and reading.status == previous.status
-            if not (is_repeated and reading.quality == "bad"):
-                new.append(update)
-        if new:
-            self._on_updates(new, age_s)
+        with_new_status, is_kept = list[Variable](), list[bool]()
+        for variable, value, current in zip(updates.variables, updates.values, updates.circumstances, strict=True):
+            previous = variable.circumstances
+            variable.value, variable.circumstances, variable.stale_checks = value, current, 0
+            if previous is None or (status := current.status) != previous.status:
+                with_new_status.append(variable)
+                is_kept.append(True)
+            else:
+                is_kept.append(status == "Good" or current.quality != "bad")
+        if with_new_status:
+            self._note_qualities(with_new_status)
+        if not all(is_kept):
+            updates = Updates._make([list(compress(column, is_kept)) for column in updates])
+        if updates.variables:
+            self._on_updates(updates, age_s)

@@ -7,11 +7,13 @@ import zlib
 from collections import Counter
 from dataclasses import dataclass, field
 
+import msgspec
+
 from headworks.connector_api.lists.device_lists import NODE_COLUMNS, TAGS_MAX, Row, further, unpack
 from headworks.connectors.opcua.declaration import NAME_CHARS_MAX
 from headworks.connectors.opcua.lists import ROW_FIELDS_MAX
 from headworks.connectors.opcua.runtime.browsing import BrowsePath, node_id_text, unlisted_warning, walk
-from headworks.connectors.opcua.runtime.session import OpcUaSession, Reading
+from headworks.connectors.opcua.runtime.session import Circumstances, OpcUaSession, Reading, Value
 from headworks.model.stage.specs import StageSpec
 from headworks.stage.signals.device_time import KeyOrder
 
@@ -28,12 +30,26 @@ class Variable:
     columns: Row
     path: BrowsePath = ()  # within the subtree
     is_monitored: bool = False
-    latest: Reading | None = None
+    value: Value = None
+    circumstances: Circumstances | None = None  # of `value`; None before the first reading
     is_initial: bool = True  # the next notification is the current value, however old
     is_compared: bool = False  # with the end of the previous run
     order: KeyOrder = field(default_factory=KeyOrder)
     stale_checks: int = 0
     verified_in: int = -1  # the last check in which it was read, or before which it had changed
+    position: int = -1  # in the subscription's list, if it is there
+    value_name: str = ""  # of its live value, once that is published
+    key: bytes = field(init=False)
+    json_end: bytes = field(init=False)  # of its records: `columns` and the closing brace
+
+    def __post_init__(self) -> None:
+        self.key = self.name.encode()
+        self.json_end = b"," + msgspec.json.encode(self.columns)[1:] if self.columns else b"}"
+
+    @property
+    def latest(self) -> Reading | None:
+        """The last reading."""
+        return Reading(self.value, *circumstances) if (circumstances := self.circumstances) else None
 
 
 def declared_variables(spec: StageSpec) -> list[Variable]:

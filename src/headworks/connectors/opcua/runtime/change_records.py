@@ -1,0 +1,92 @@
+"""Turns the readings of a notification into one record each, a column at a time. Pure.
+
+The changes of one scan have the same status and time, so those fields are checked and encoded once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import repeat
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+import msgspec
+
+from headworks.connectors.opcua.runtime.session import Circumstances, Value, stored_value
+from headworks.connectors.opcua.runtime.subscription import Updates
+from headworks.records.event_order import ORDER_HEADER
+from headworks.records.frames import Frame
+from headworks.stage.signals.device_time import KeyOrder, stamp
+from headworks.streams.log.record_batch import Headers
+
+_encode_lines = msgspec.json.Encoder().encode_lines
+
+
+class _Value(msgspec.Struct, gc=False):
+    """The first fields of a record. Separate ones keep `value` numeric."""
+
+    value: Value
+    text: str | None = None
+
+
+class Scan(NamedTuple):
+    """The part of a record that follows from its status and its times."""
+
+    json: bytes  # the fields after those of `_Value`
+    quality: str
+    time_ms: int
+    device_ms: int | None  # the device's time, if that counts
+    clock_problem: str  # why the device's time is implausible
+    follows_overflow: bool
+
+    @classmethod
+    def of(cls, circumstances: Circumstances, is_change: bool, arrival_ms: int) -> Scan:
+        (status, source_time, follows_overflow), quality = circumstances, circumstances.quality
+        fields: dict[str, Any] = {"quality": quality, "status": status, "source_time": source_time}
+        device_ms = round(source_time.timestamp() * 1000) if source_time and is_change and quality != "bad" else None
+        time_ms, problem = stamp(fields, arrival_ms if device_ms is None else device_ms, arrival_ms)
+        return cls(b"," + msgspec.json.encode(fields)[1:-1], quality, time_ms, device_ms, problem, follows_overflow)
+
+
+class ChangeColumns:
+    """`scans` has an entry for each reading, and `distinct_scans` one for each status and time."""
+
+    def __init__(self, updates: Updates, arrival_ms: int) -> None:
+        self.variables, self.values, circumstances, are_changes = updates
+        self.arrival_ms = arrival_ms
+        count = len(circumstances)
+        if circumstances.count(circumstances[0]) == count == are_changes.count(are_changes[0]):
+            self.distinct_scans = [Scan.of(circumstances[0], are_changes[0], arrival_ms)]
+            self.scans = self.distinct_scans * count
+        else:
+            pairs = list(zip(circumstances, are_changes, strict=True))
+            scans = {pair: Scan.of(*pair, arrival_ms) for pair in set(pairs)}
+            self.distinct_scans = list(scans.values())
+            self.scans = list(map(scans.__getitem__, pairs))
+
+    def of_scans(self, name: str) -> list[Any]:
+        """A field of `Scan` for each reading."""
+        if len(self.distinct_scans) == 1:
+            return [getattr(self.scans[0], name)] * len(self.scans)
+        return list(map(attrgetter(name), self.scans))
+
+    def frame(self, headers: Headers, delay_s: float) -> Frame:
+        """The records, which advance the order of their variables. A reading may have taken `delay_s` to arrive."""
+        starts = _encode_lines(self._stored_values()).split(b"}\n")
+        parts = zip(starts, self.of_scans("json"), map(attrgetter("json_end"), self.variables), strict=False)
+        times_ms, orders = self.of_scans("time_ms"), map(attrgetter("order"), self.variables)
+        order_times_ms = list(map(KeyOrder.advance, orders, times_ms, repeat(self.arrival_ms), repeat(delay_s)))
+        all_headers = [headers] * len(times_ms)
+        if order_times_ms != times_ms:
+            all_headers = [
+                headers if order_ms == time_ms else (*headers, (ORDER_HEADER, b"%d" % order_ms))
+                for order_ms, time_ms in zip(order_times_ms, times_ms, strict=True)
+            ]
+        keys = list(map(attrgetter("key"), self.variables))
+        return Frame.from_columns(keys, list(map(b"".join, parts)), all_headers, times_ms)
+
+    def _stored_values(self) -> Iterable[_Value]:
+        if set(map(type, self.values)) == {float}:
+            return map(_Value, self.values)
+        stored = [value if type(value) is float else stored_value(value) for value in self.values]
+        return (_Value(None, value) if isinstance(value, str) else _Value(value) for value in stored)
