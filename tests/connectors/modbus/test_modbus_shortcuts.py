@@ -15,7 +15,7 @@ from pymodbus.pdu import DecodePDU, register_message
 from headworks.connector_api.polling.driver import Point
 from headworks.connector_api.polling.fields import PolledField
 from headworks.connectors.modbus.fields import ORDERS, ScaledField, decoder_of, parse_field
-from headworks.connectors.modbus.runtime.tcp_link import registers_in, response_head
+from headworks.connectors.modbus.runtime.tcp_link import registers_in, request_frame, response_head
 from headworks.connectors.modbus.runtime.unit import ModbusUnit
 
 DIGITS = st.integers(-1000, 1000) | st.integers(-(10**40), 10**40)
@@ -77,3 +77,11 @@ def test_only_the_exact_response_bypasses_pymodbus(registers: list[int], transac
     assert registers_in(frame, head) == registers
     changed = [frame[:at] + bytes([frame[at] ^ 1]) + frame[at + 1 :] for at in range(len(head))]
     assert not any(registers_in(other, head) for other in (*changed, frame[:-1], frame + b"\0"))
+
+
+@given(st.integers(0, 0xFFFF), st.integers(1, 125), st.integers(1, 0xFFFF), st.integers(0, 255))
+def test_a_request_equals_that_of_pymodbus(start: int, count: int, transaction: int, unit: int) -> None:
+    for kind in (register_message.ReadHoldingRegistersRequest, register_message.ReadInputRegistersRequest):
+        request = kind(address=start, count=count, dev_id=unit, transaction_id=transaction)
+        expected = FramerSocket(DecodePDU(False)).buildFrame(request)
+        assert request_frame(transaction, unit, kind.function_code, start, count) == expected

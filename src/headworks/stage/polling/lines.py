@@ -50,6 +50,15 @@ class DeviceState:
 
     def update(self, results: Mapping[str, Result]) -> None:
         """Check and scale a driver's results."""
+        try:
+            self.readings = {name: field.reading(results.get(name)) for name, field in self.fields.items()}
+            self.reasons = {}
+        except ValueError:  # also for a result that is not a value
+            self._update_with_reasons(results)
+        self.outage = ""
+        self.is_tried = True
+
+    def _update_with_reasons(self, results: Mapping[str, Result]) -> None:
         readings: dict[str, Reading] = dict.fromkeys(self.fields)
         reasons = {}
         for name, field in self.fields.items():
@@ -64,8 +73,6 @@ class DeviceState:
                     reasons[name] = str(error)
         self.readings = readings
         self.reasons = reasons
-        self.outage = ""
-        self.is_tried = True
 
     def fail(self, cause: str) -> None:
         """Previous values are never repeated."""

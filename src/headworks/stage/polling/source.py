@@ -10,7 +10,8 @@ import asyncio
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
+from itertools import repeat
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -41,6 +42,14 @@ THREADS_MAX = 32  # for name resolution, and for drivers with blocking libraries
 STALLED_S = 15.0
 
 
+class _Output(NamedTuple):
+    """The constant parts of a device's records and live values."""
+
+    key: bytes
+    headers: Headers
+    value_names: list[str]
+
+
 class PolledSource(BackgroundSource):
     """See `BackgroundSource`."""
 
@@ -55,7 +64,8 @@ class PolledSource(BackgroundSource):
         self._schedule = PollSchedule(duration(route.source.options.get("every", "1s")))
         self._states = list(map(DeviceState, devices))
         self._lines = lines_of(driver, self._states, self._schedule.every_s)
-        self._headers = _headers_by_device(devices, is_list=self._is_list)
+        headers = _headers_by_device(devices, is_list=self._is_list)
+        self._outputs = {state: _output_of(state, headers[state.device.name]) for state in self._states}
         self.units = {row["name"]: row["unit"] for row in unpack(route.spec.tags) if row["unit"]} | self.units
         self._rounds_due: dict[PolledLine, int] = {}  # for each busy line, since its current round began
         self._unexplained: dict[PolledLine, int] = {}  # skipped polls, which need no warning if the line has failed
@@ -168,16 +178,13 @@ class PolledSource(BackgroundSource):
         self.missed.skipped(polls, self._schedule.every_s, is_reported=line.is_down, example=example)
 
     def _add(self, state: DeviceState) -> None:
-        key = state.device.name
-        time_ms = time.time_ns() // 1_000_000
-        quality = "bad" if None in state.readings.values() else "good"
-        value = msgspec.json.encode({**state.columns, **state.readings, "quality": quality})
-        self._records.append(Record(key.encode(), value, self._headers[key], time_ms))
-        at = time_ms / 1000
-        self._values += [
-            (f"{key}.{name}", reading, at, "bad" if reading is None else "good")
-            for name, reading in state.readings.items()
-        ]
+        key, headers, value_names = self._outputs[state]
+        time_ms, readings = time.time_ns() // 1_000_000, state.readings.values()
+        is_good = None not in readings
+        value = msgspec.json.encode({**state.columns, **state.readings, "quality": "good" if is_good else "bad"})
+        self._records.append(Record(key, value, headers, time_ms))
+        qualities = repeat("good") if is_good else ["bad" if reading is None else "good" for reading in readings]
+        self._values += zip(value_names, readings, repeat(time_ms / 1000), qualities)
 
     def _flush_after(self, delay_s: float) -> None:
         loop = asyncio.get_running_loop()
@@ -207,6 +214,11 @@ def preview(source: PolledSource, _count: int) -> Preview:
 def _prepare_loop() -> None:
     raise_file_limit()
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS_MAX))
+
+
+def _output_of(state: DeviceState, headers: Headers) -> _Output:
+    name = state.device.name
+    return _Output(name.encode(), headers, [f"{name}.{field}" for field in state.fields])
 
 
 def _headers_by_device(devices: Sequence[PolledDevice], *, is_list: bool) -> dict[str, Headers]:

@@ -1,4 +1,4 @@
-"""A non-blocking Modbus connection to one host. pymodbus encodes the frames, and decodes all but the usual one."""
+"""A non-blocking Modbus connection to one host. pymodbus encodes and decodes all but the usual frames."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import asyncio
 import socket
 import struct
 import time
-from contextlib import suppress
 from typing import Any
 
 from pymodbus.exceptions import ModbusException
@@ -26,6 +25,7 @@ _REQUESTS: dict[str, Any] = {
     "holding": register_message.ReadHoldingRegistersRequest,
     "input": register_message.ReadInputRegistersRequest,
 }
+_REQUEST = struct.Struct(">HHHBBHH")  # transaction, protocol, length, unit, function code, address and count
 _RESPONSE_HEAD = struct.Struct(">HHHBBB")  # transaction, protocol, length, unit, function code and byte count
 
 
@@ -63,12 +63,16 @@ class TcpLink:
             await asyncio.sleep(early_s)
         self._unit = unit = device.options["unit_id"]
         self._transaction = self._transaction % 0xFFFF + 1
-        request = _REQUESTS[table](address=start, count=count, dev_id=unit, transaction_id=self._transaction)
-        self._usual_head = b""
+        kind = _REQUESTS[table]
         if self._has_tcp_framing and table not in BIT_TABLES:
-            self._usual_head = response_head(self._transaction, unit, request.function_code, count)
+            frame = request_frame(self._transaction, unit, kind.function_code, start, count)
+            self._usual_head = response_head(self._transaction, unit, kind.function_code, count)
+        else:
+            request = kind(address=start, count=count, dev_id=unit, transaction_id=self._transaction)
+            self._usual_head = b""
+            frame = self._framer.buildFrame(request)
         try:
-            response = await self._request(self._framer.buildFrame(request), device.timeout_s)
+            response = await self._request(frame, device.timeout_s)
         except (TimeoutError, ModbusException) as error:
             if self.drain_s:  # a late response would pass for the response to the next request
                 await asyncio.sleep(self.drain_s)
@@ -90,9 +94,10 @@ class TcpLink:
 
     async def _request(self, frame: bytes, timeout_s: float) -> Any:
         if self._socket is not None:
-            with suppress(ConnectionError):  # many devices close idle connections
+            try:
                 return await self._exchange(self._socket, frame, timeout_s)
-            self.close()
+            except ConnectionError:  # many devices close idle connections
+                self.close()
         try:
             self._socket = connection = await self._connect()
         except OSError as error:
@@ -159,6 +164,11 @@ class TcpLink:
     def _fail(self, error: Exception | type[Exception]) -> None:
         if self._response is not None and not self._response.done():
             self._response.set_exception(error)
+
+
+def request_frame(transaction: int, unit: int, function_code: int, start: int, count: int) -> bytes:
+    """A Modbus TCP request for registers."""
+    return _REQUEST.pack(transaction, 0, 6, unit, function_code, start, count)
 
 
 def response_head(transaction: int, unit: int, function_code: int, count: int) -> bytes:

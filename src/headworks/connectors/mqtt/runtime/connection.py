@@ -13,7 +13,9 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
+from itertools import compress, repeat
 from math import inf
+from operator import ge
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -32,6 +34,7 @@ from headworks.model.stage.specs import Address
 from headworks.native import tcp
 from headworks.native.polling import is_readable, ready
 from headworks.records.event_order import RETAINED
+from headworks.records.frames import Frame
 from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, malformed
 from headworks.stage.tls import client_context, unreachable
 from headworks.streams.log.record_batch import Record
@@ -53,6 +56,14 @@ INFLIGHT_MAX = 20  # paho's default, above which it queues messages itself
 def new_client_id() -> str:
     """Every broker accepts up to 23 letters and digits."""
     return f"hw{os.urandom(10).hex()}"
+
+
+def _record(message: Message, time_ms: int) -> Record:
+    key, payload, _, flags = message
+    record = Record(key, payload[:PAYLOAD_BYTES_MAX], (RETAINED,) if flags & RETAIN else (), time_ms)
+    if len(payload) > PAYLOAD_BYTES_MAX:
+        return malformed(record, f"the payload of {len(payload):,} bytes was truncated to {PAYLOAD_BYTES_MAX:,}")
+    return record
 
 
 class BatchingClient(Client):
@@ -284,19 +295,20 @@ class MqttConnection:
 
     def _add(self, messages: list[Message]) -> list[int]:
         """Turn messages into records, and return their packet ids."""
-        now_ms, packet_ids = time.time_ns() // 1_000_000, []
-        for key, payload, packet_id, flags in messages:
-            record = Record(key, payload[:PAYLOAD_BYTES_MAX], (RETAINED,) if flags & RETAIN else (), now_ms)
-            if len(payload) > PAYLOAD_BYTES_MAX:
-                reason = f"the payload of {len(payload):,} bytes was truncated to {PAYLOAD_BYTES_MAX:,}"
-                record = malformed(record, reason)
-            self._records.append(record)
-            self._size_bytes += len(key) + len(payload)
-            if packet_id:
-                packet_ids.append(packet_id)
-                self._fingerprints.append((hash((packet_id, key, payload)), flags >= DUP))
+        if not messages:
+            return []
+        keys, payloads, all_ids, flags = zip(*messages, strict=True)
+        now_ms = time.time_ns() // 1_000_000
+        if any(flags) or max(map(len, payloads)) > PAYLOAD_BYTES_MAX:
+            self._records += [_record(message, now_ms) for message in messages]
+        else:
+            self._records += Frame.from_columns(list(keys), list(payloads), repeat(()), [now_ms] * len(keys))
+        self._size_bytes += sum(map(len, keys)) + sum(map(len, payloads))
+        fingerprints = map(hash, zip(all_ids, keys, payloads, strict=True))
+        self._fingerprints += compress(zip(fingerprints, map(ge, flags, repeat(DUP)), strict=True), all_ids)
+        packet_ids = list(filter(None, all_ids))
         if len(packet_ids) < len(messages) and not self.qos_0_topic:
-            self.qos_0_topic = next(key for key, _, packet_id, _ in messages if not packet_id)
+            self.qos_0_topic = keys[all_ids.index(0)]
         if packet_ids:
             self.has_received_qos_1 = True
             self.gaps.observe(packet_ids)

@@ -103,6 +103,10 @@ class PacketIdGaps:
 
     def observe(self, packet_ids: list[int]) -> None:
         """Note the ids of received messages."""
+        if packet_ids == list(range(self._last + 1, self._last + 1 + len(packet_ids))):
+            self._last += len(packet_ids)
+            self._consecutive += len(packet_ids)
+            return
         for packet_id in packet_ids:
             gap = (packet_id - self._last - 1) % PACKET_IDS
             self._last = packet_id

@@ -5,8 +5,11 @@ paho needs three reads and several objects for each message, which costs four ti
 
 from __future__ import annotations
 
+import struct
+
 PUBLISH, PUBACK = 0x30, 0x40
 DUP, RETAIN = 8, 1
+_FLAGS = DUP | RETAIN
 Message = tuple[bytes, bytes, int, int]  # topic, payload, packet id (0 for QoS 0), and the flags DUP and RETAIN
 
 
@@ -28,7 +31,7 @@ class PacketStream:
         data, messages = bytes(self._partial), list[Message]()
         at = self._needed_bytes = 0
         try:
-            while at < len(data):
+            while (at := self._add_short(messages, data, at)) < len(data):
                 size, start = _variable_integer(data, at + 1)
                 if (end := start + size) > len(data):
                     self._needed_bytes = end - at
@@ -43,6 +46,36 @@ class PacketStream:
         del self._partial[:at]
         return messages
 
+    def _add_short(self, messages: list[Message], data: bytes, at: int) -> int:
+        """Parse the usual messages without a call for each, and return the offset of the first other packet.
+
+        They have less than 16 KiB, and properties of less than 128 bytes.
+        """
+        is_v5, size_bytes = self._is_v5, len(data)
+        try:
+            while (flags := data[at]) & 0xF4 == PUBLISH:
+                size, start = data[at + 1], at + 4
+                if size > 0x7F:
+                    size, start = size - 0x80 + data[at + 2] * 0x80, at + 5
+                end = start - 2 + size
+                payload_start = topic_end = start + data[start - 2] * 0x100 + data[start - 1]
+                packet_id = 0
+                if flags & 2:
+                    if not (packet_id := data[topic_end] * 0x100 + data[topic_end + 1]):
+                        break
+                    payload_start += 2
+                if is_v5:
+                    if (properties_bytes := data[payload_start]) > 0x7F:
+                        break
+                    payload_start += 1 + properties_bytes
+                if size >= 0x4000 or not payload_start <= end <= size_bytes:
+                    break
+                messages.append((data[start:topic_end], data[payload_start:end], packet_id, flags & _FLAGS))
+                at = end
+        except IndexError:  # the data ends here
+            pass
+        return at
+
     def _message(self, data: bytes, flags: int, start: int, end: int) -> Message:
         topic_end = start + 2 + int.from_bytes(data[start : start + 2])
         payload_start = topic_end + (flags & 2)
@@ -52,7 +85,7 @@ class PacketStream:
             payload_start += properties_bytes
         if payload_start > end or (flags & 2 and not packet_id):
             raise ValueError("the broker sent a malformed message")
-        return data[start + 2 : topic_end], data[payload_start:end], packet_id, flags & (DUP | RETAIN)
+        return data[start + 2 : topic_end], data[payload_start:end], packet_id, flags & _FLAGS
 
 
 def _variable_integer(data: bytes, at: int) -> tuple[int, int]:
@@ -69,4 +102,6 @@ def _variable_integer(data: bytes, at: int) -> tuple[int, int]:
 
 def acknowledgements(packet_ids: list[int]) -> bytes:
     """A PUBACK packet for each id."""
-    return b"".join([b"\x40\x02" + packet_id.to_bytes(2) for packet_id in packet_ids])
+    words = [PUBACK << 8 | 2] * (2 * len(packet_ids))
+    words[1::2] = packet_ids
+    return struct.pack(f">{len(words)}H", *words)

@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Mapping
 from contextlib import closing
 from math import inf
+from operator import itemgetter
 from urllib.parse import parse_qsl, urlencode
 
 from paho.mqtt.client import topic_matches_sub
@@ -155,12 +156,12 @@ class MqttSource(LiveSource):
     def _report_duplicates(self, connection: MqttConnection) -> None:
         """They are not dropped, because a new message may have the same packet ID and content."""
         receipts = connection.take_fingerprints()
-        if any(is_resent and fingerprint in self._recent for fingerprint, is_resent in receipts):
+        if any(fingerprint in self._recent for fingerprint, _ in filter(itemgetter(1), receipts)):
             self._report(
                 f"the broker of {self._address.shown} has resent messages after a lost connection; "
                 "they are stored twice"
             )
-        self._recent.extend([fingerprint for fingerprint, _ in receipts])
+        self._recent.extend(map(itemgetter(0), receipts))
 
     def suspend(self) -> None:
         """See `Suspendable`. After a disconnect, the broker would resend the batch that is being retried."""
