@@ -427,49 +427,56 @@ def _bytes(body: bytes, at: int) -> tuple[bytes | None, int]:
     return body[at:end], end
 
 
+# The parts of a varint that is not negative, by byte; None if the byte cannot be that part.
+_ONLY_BYTE = [None if byte & 0x81 else byte >> 1 for byte in range(256)]
+_FIRST_BYTE = [(byte >> 1) - 64 if byte & 0x81 == 0x80 else None for byte in range(256)]
+_SECOND_AND_LAST_BYTE = [None if byte & 0x80 else byte * 64 for byte in range(256)]
+
+
 def _records(header: BatchHeader, body: bytes, make: Callable[[Fields], T]) -> list[T]:
     """All records. The usual varints are decoded inline, and repeated headers only once: this is the hottest loop."""
     base_offset, base_ms, end = header.base_offset, header.base_timestamp_ms, len(body)
     same_ms = header.max_timestamp_ms if header.attributes & _LOG_APPEND_TIME else None
+    only, first, second = _ONLY_BYTE, _FIRST_BYTE, _SECOND_AND_LAST_BYTE
     out: list[T] = []
     at, encoded_headers = 0, b"\x00"
     headers: Headers = ()
     for _ in range(header.records):
-        if not (low := body[at]) & 0x81:  # one byte, not negative
-            size, start = low >> 1, at + 1
-        elif not low & 1 and (high := body[at + 1]) < 0x80:  # two bytes, not negative
-            size, start = (low >> 1) - 64 + high * 64, at + 2
+        if (size := only[byte := body[at]]) is not None:
+            start = at + 1
+        elif (low := first[byte]) is not None and (high := second[body[at + 1]]) is not None:
+            size, start = low + high, at + 2
         else:
             size, start = _number(body, at)
-        if not (low := body[start + 1]) & 0x81:
-            at_delta, at = low >> 1, start + 2
-        elif not low & 1 and (high := body[start + 2]) < 0x80:
-            at_delta, at = (low >> 1) - 64 + high * 64, start + 3
-        elif not low & 1 and (top := body[start + 3]) < 0x80:  # three bytes: over eight seconds
-            at_delta, at = (low >> 1) - 64 + (high - 128) * 64 + top * 8192, start + 4
+        if (at_delta := only[byte := body[start + 1]]) is not None:
+            at = start + 2
+        elif (low := first[byte]) is not None and (high := second[body[start + 2]]) is not None:
+            at_delta, at = low + high, start + 3
+        elif low is not None and (top := body[start + 3]) < 0x80:  # three bytes: over eight seconds
+            at_delta, at = low + (body[start + 2] - 128) * 64 + top * 8192, start + 4
         else:
             at_delta, at = _number(body, start + 1)
-        if not (low := body[at]) & 0x81:
-            delta, at = low >> 1, at + 1
-        elif not low & 1 and (high := body[at + 1]) < 0x80:
-            delta, at = (low >> 1) - 64 + high * 64, at + 2
+        if (delta := only[byte := body[at]]) is not None:
+            at += 1
+        elif (low := first[byte]) is not None and (high := second[body[at + 1]]) is not None:
+            delta, at = low + high, at + 2
         else:
             delta, at = _number(body, at)
-        length, at = _number(body, at) if (low := body[at]) & 0x81 else (low >> 1, at + 1)
+        length, at = _number(body, at) if (length := only[body[at]]) is None else (length, at + 1)
         key = None if length < 0 else body[at : (at := at + length)]
-        if not (low := body[at]) & 0x81:
-            length, at = low >> 1, at + 1
-        elif not low & 1 and (high := body[at + 1]) < 0x80:
-            length, at = (low >> 1) - 64 + high * 64, at + 2
+        if (length := only[byte := body[at]]) is not None:
+            at += 1
+        elif (low := first[byte]) is not None and (high := second[body[at + 1]]) is not None:
+            length, at = low + high, at + 2
         else:
             length, at = _number(body, at)
         value = None if length < 0 else body[at : (at := at + length)]
-        if (rest := body[at : start + size]) == encoded_headers:
-            at = start + size
+        if (rest := body[at : (stop := start + size)]) == encoded_headers:
+            at = stop
         else:
             encoded_headers, (headers, at) = rest, _read_headers(body, at)
-        if at != start + size or at > end:
-            raise IndexError(f"a record ends at byte {at} instead of {start + size}")
+        if at != stop or at > end:
+            raise IndexError(f"a record ends at byte {at} instead of {stop}")
         out.append(make((key, value, headers, base_ms + at_delta if same_ms is None else same_ms, base_offset + delta)))
     if at != end:
         raise IndexError(f"{end - at} extra bytes after the last record")
