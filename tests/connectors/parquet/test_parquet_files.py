@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
@@ -13,8 +14,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from headworks.connectors.parquet.runtime.target import ParquetTarget
+from headworks.connectors.parquet.runtime.target import BUSY_FILES, ParquetTarget
 from headworks.errors import Error
+from headworks.history.files import arrow_calls
+from headworks.model.stage.positions import Position
 from headworks.stage.delivery import Delivery, halves
 from headworks.stage.interface import Ends
 from headworks.stage.transforms.transform import Program, Transform, Unchanged
@@ -243,6 +246,48 @@ def test_a_directory_of_an_earlier_release_keeps_its_column_types(tmp_path: Path
 def test_names_match_regardless_of_case(tmp_path: Path) -> None:
     files(tmp_path, [{"Name": 1}, {"name": 2}, {"name": 3, "Name": 4}, {"name": 5}], 1)
     assert (merged(tmp_path, "name"), merged(tmp_path, "name_2")) == ([1, 2, 4, None], [None, None, 3, 5])
+
+
+@pytest.mark.parametrize("fault", ["", "killed", "updated", "no process"])
+def test_a_child_process_writes_the_same_files_and_may_fail(tmp_path, monkeypatch, fault):
+    def contents_of(folder: Path) -> tuple[dict[str, bytes], str]:
+        target = ParquetTarget(str(folder), "s")
+        for offset, value in enumerate([b'{"a":1,"b":"n/a"}', b'{"a":0.5,"b":2}'], 1):
+            target.open("raw", [0])
+            target.write([Record(b"k", value, (), TIME_MS)], {0: Position(offset)})
+            target.flush()
+        target.close()
+        return {path.name: path.read_bytes() for path in folder.iterdir()}, target.warning.replace(str(folder), "")
+
+    def popen(*arguments: Any, **options: Any) -> subprocess.Popen[bytes]:
+        if fault == "no process":
+            raise BlockingIOError
+        children.append(child := subprocess.Popen(*arguments, **options))
+        if fault == "killed":
+            child.kill()
+        return child
+
+    expected, children = contents_of(tmp_path / "own"), []
+    arrow_calls._decode_footer.cache_clear()
+    monkeypatch.setattr(arrow_calls, "has_arrow", lambda: False)
+    monkeypatch.setattr(arrow_calls, "popen", popen)
+    if fault == "updated":
+        monkeypatch.setattr(arrow_calls, "__version__", "0.0.0")
+    assert contents_of(tmp_path / "child") == expected and "changes from int64 to double" in expected[1]
+    assert [child.returncode != 0 for child in children] == [bool(fault)] * (0 if fault == "no process" else 3)
+
+
+def test_a_busy_archive_keeps_pyarrow(tmp_path, monkeypatch):
+    calls = []
+    monkeypatch.setattr(arrow_calls, "keep_arrow", lambda: calls.append(True))
+    target_at(f"parquet:{tmp_path}/rare")
+    files(tmp_path / "few", [{"n": 1}] * (BUSY_FILES - 1), 1)
+    assert not calls
+    files(tmp_path / "many", [{"n": 1}] * BUSY_FILES, 1)
+    target_at(f"parquet:{tmp_path}/frequent?every=1m")
+    monkeypatch.setattr("headworks.connectors.parquet.runtime.target.RECORDS_MAX", 1)
+    until_the_stage_stops(tmp_path / "full", [{"n": 1}])
+    assert len(calls) == 3
 
 
 def test_headers_have_a_column(tmp_path: Path) -> None:

@@ -35,7 +35,8 @@ UNITS = {
 }
 STAGES = {SERVER: ("main/hooks", "main/counts", "main/archive"), EDGE: ("field/sensors", "field/uplink")}
 AGAINST_BACKUPS = ("full disk", "stale boot", "clock forward", "clock back")
-MERGE = "headworks.history.files.merging"  # does not last, and may take hours without being hung
+# The children of an archive do not last, and a merge may take hours without being hung.
+ARCHIVE_CHILD = r"headworks\.(history\.files\.|connectors\.parquet\.runtime\.maintenance)"
 HANG_ALERTS = r"hung:|crashes:|main/db$"  # the database has a health check
 
 
@@ -229,7 +230,11 @@ def freeze(world: World, random: Random, node: str) -> None:
     box, receiver = world.machines[node], world.receiver
     earlier = {process.pid for process in process_table(box)}
     time.sleep(TICK_S)
-    lasting = [process for process in process_table(box) if process.pid in earlier and MERGE not in process.command]
+    lasting = [
+        process
+        for process in process_table(box)
+        if process.pid in earlier and not re.search(ARCHIVE_CHILD, process.command)
+    ]
     kinds = {re.sub(r"\d+|/\S*/", "", process.command): process for process in lasting}
     victim, open_alerts = kinds[random.choice(sorted(kinds))], set(receiver.open_alerts)
     world.trace(f"  {node}: kill -STOP {victim.pid}, which is {victim.command[-120:]}")

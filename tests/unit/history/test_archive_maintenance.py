@@ -7,6 +7,8 @@ import json
 import os
 import random
 import shutil
+import subprocess
+import sys
 import time
 from contextlib import closing
 from pathlib import Path
@@ -253,7 +255,34 @@ def test_a_merge_that_loses_rows_or_lacks_space_is_not_committed(archive, monkey
     assert archive.numbers() == [0, 1, 2]
 
 
-def test_the_target_warns_of_a_failed_merge_until_it_succeeds(archive, monkeypatch):
+RARE_ARCHIVE = """
+import os, sys
+from headworks.connectors.parquet.runtime import slots
+from headworks.model.stage.positions import Position
+from headworks.streams.log.record_batch import Record
+from support.routes import target_at
+from support.waiting import wait_for
+
+target = target_at(f"parquet:{sys.argv[1]}?merge=daily&retention=20d", "main.s.to.x")
+assert target.open("raw", [0]) == {0: Position(3)}
+target.write([Record(b"a", b'{"n":3}', (), int(sys.argv[2]))], {0: Position(4)})
+target.flush()
+wait_for(lambda: "s-000000002.parquet" not in os.listdir(sys.argv[1]) and not target.tick(), "the merge")
+assert "pyarrow" not in sys.modules and not target.warning
+"""
+
+
+def test_a_rare_archive_writes_merges_and_expires_without_importing_pyarrow(archive):
+    archive.fill(30, 5, 0)
+    command = [sys.executable, "-c", RARE_ARCHIVE, str(archive.path), str(ago(0))]
+    subprocess.run(command, env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}, check=True)
+    assert archive.numbers() == [1, 2, 3]
+    assert archive.names()[0][0] == day_of(ago(5))
+
+
+@pytest.mark.parametrize("has_arrow", [True, False])
+def test_the_target_warns_of_a_failed_merge_until_it_succeeds(archive, monkeypatch, has_arrow):
+    monkeypatch.setattr(maintenance, "has_arrow", lambda: has_arrow)
     monkeypatch.setattr(Maintenance, "_prepare", PREPARE_IN_CHILD)
     monkeypatch.setattr(maintenance, "INTERVAL_S_MAX", 0.1)
     archive.fill(5, 0)

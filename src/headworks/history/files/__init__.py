@@ -1,6 +1,7 @@
 """The Parquet files of an archive. The targets that write them are in `headworks/connectors/parquet/`.
 
 file_names.py      the names of a stage's files; `original_files.py` has their contents
+file_contents.py   encodes them; `arrow_calls.py` runs that in a child process, unless the archive is busy
 storage.py         lists and opens them; `row_groups.py` reads them, and `backup_listing.py` lists them for a backup
 file_index.py      the time range, keys and columns of each file
 origin.py          the topic that a file is a copy of; `writers.py`: the stage that wrote it

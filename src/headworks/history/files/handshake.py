@@ -11,8 +11,6 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 
-import pyarrow as pa
-
 from headworks.errors import Corrupt, Unavailable
 from headworks.foundation.file_locks import locked
 from headworks.history.files.journal import read_journal
@@ -70,13 +68,13 @@ class Handshake:
                 raise Unavailable(message) from error
             yield
 
-    def columns_after(self, name: str, number: int, schema: pa.Schema) -> pa.Schema:
-        """The columns to continue with, after the file with this prefix, number and schema."""
+    def columns_after(self, name: str, number: int, columns: bytes) -> bytes:
+        """The serialized columns to continue with, after the file with this prefix, number and columns."""
         with suppress(Corrupt):  # queries report it, and archiving must go on
             journal = read_journal(self._storage)
             if journal.columns and number <= journal.columns_until.get(name, 0):
-                return pa.ipc.read_schema(pa.py_buffer(journal.columns)).with_metadata(schema.metadata or {})
-        return schema
+                return journal.columns
+        return columns
 
     def complete_commit(self) -> None:
         """Finish the commit of a command that was killed, unless the files are in use."""

@@ -9,17 +9,20 @@ import time
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
-import pyarrow as pa
-import pyarrow.parquet as pq
 
 from headworks.foundation import files
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.origin import NO_TOPIC, file_origin
+from headworks.history.files.original_files import Footer
 from headworks.history.files.storage import DirectoryStorage
 from headworks.model.stage.positions import topic_id
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+    import pyarrow.parquet as pq
 
 POSITIONS = b"headworks.positions"  # metadata of an original file: [offset, note] by partition
 DATES = b"headworks.dates"  # metadata of a bucket's head: the number of files in each `date=` directory
@@ -130,7 +133,7 @@ def written_rows(footer: pq.FileMetaData) -> int:
     return int((footer.metadata or {}).get(WRITTEN_ROWS, footer.num_rows))
 
 
-def date_counts(head: pa.Schema) -> dict[str, int]:
+def date_counts(head: pa.Schema | Footer) -> dict[str, int]:
     """See `DATES`."""
     return msgspec.json.decode((head.metadata or {}).get(DATES, b"{}"), type=dict[str, int])
 

@@ -11,9 +11,7 @@ The stage runs this module as a process, which only prepares files, and commits 
 
 from __future__ import annotations
 
-import os
 import sys
-import threading
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -28,6 +26,7 @@ import pyarrow.parquet as pq
 
 from headworks.errors import Corrupt, Error, Unavailable
 from headworks.foundation.disk_space import disk_space
+from headworks.history.files.arrow_calls import exit_with_parent
 from headworks.history.files.day_files import (
     ORDER,
     by_key_and_time,
@@ -45,7 +44,6 @@ from headworks.history.files.parquet_columns import united_schema, with_columns
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.row_groups import row_groups
 from headworks.history.files.storage import DirectoryStorage, StoredFile
-from headworks.native.inherited_files import take_stdin
 from headworks.native.programs import lower_priority
 
 SPACE_RATIO = 4  # temporary and new files, relative to the input
@@ -150,16 +148,11 @@ def _by_day(tables: Iterable[pa.Table]) -> Iterator[tuple[int, pa.Table]]:
             start = end
 
 
-def _exit_with_parent(lifeline: int) -> None:
-    os.read(lifeline, 1)
-    os._exit(1)
-
-
 def main() -> None:
     """Arguments: the directory and the prefix. Reads the original files as a line of JSON, and prints the result."""
     originals = msgspec.json.decode(sys.stdin.buffer.readline(), type=list[StoredFile])
     lower_priority()
-    threading.Thread(target=_exit_with_parent, args=(take_stdin(),), daemon=True).start()
+    exit_with_parent()
     try:
         superseded = Merge(DirectoryStorage(Path(sys.argv[1]), sys.argv[2]), originals).prepare()
     except (Error, OSError) as error:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-import pyarrow.parquet as pq
+from typing import TYPE_CHECKING
 
 from headworks.model.stage.specs import SHARED, StageSpec, is_topic, without_topic_options
+
+if TYPE_CHECKING:
+    import pyarrow.parquet as pq
 
 ORIGIN = b"headworks.origin"  # file metadata
 NO_TOPIC = "(none)"  # the stage changed the records, or had another kind of source

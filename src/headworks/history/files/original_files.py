@@ -5,18 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 from operator import itemgetter
-from typing import BinaryIO, NamedTuple
+from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
 import cramjam
-import pyarrow as pa
-import pyarrow.parquet as pq
 
-from headworks.history.files.parquet_columns import Columns
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import stage_of_group
 from headworks.records.packed_records import pack_records, unpack_records
 from headworks.records.record_runs import RUN_RECORDS_MIN
 from headworks.streams.log.record_batch import Record
+
+if TYPE_CHECKING:  # see `arrow_calls.py`
+    import pyarrow as pa
+
+    from headworks.history.files.parquet_columns import Columns
 
 RECORDS_MAX = 200_000  # of one file
 BYTES_MAX = 64 * 1024 * 1024  # of the records of one file
@@ -68,14 +70,16 @@ class RecordBuffer:
         if self._group:
             yield self._group
 
-    def write(self, file: BinaryIO, columns: Columns, metadata: Mapping[bytes, str]) -> None:
+    def write(self, file: BinaryIO, columns: Columns, metadata: Mapping[bytes, str | bytes]) -> None:
         """Write the records as one Parquet file."""
         while not self._write_groups(file, columns, metadata):
             file.seek(0)
             file.truncate()
 
-    def _write_groups(self, file: BinaryIO, columns: Columns, metadata: Mapping[bytes, str]) -> bool:
+    def _write_groups(self, file: BinaryIO, columns: Columns, metadata: Mapping[bytes, str | bytes]) -> bool:
         """Return False if a later row group changed the schema. Columns only widen, so a later pass succeeds."""
+        import pyarrow.parquet as pq
+
         tables = map(columns.table, self.groups())
         first = next(tables)
         with pq.ParquetWriter(file, first.schema.with_metadata(metadata), compression="zstd") as writer:
@@ -88,6 +92,25 @@ class RecordBuffer:
 def _size_bytes(records: Sequence[Record]) -> int:
     """Of the keys and values."""
     return sum(sum(map(len, filter(None, map(itemgetter(field), records)))) for field in (0, 1))
+
+
+class Footer(NamedTuple):
+    """What a file has besides its rows. `columns` is a serialized Arrow schema, or empty before the first file."""
+
+    columns: bytes
+    metadata: Mapping[bytes, bytes]
+
+
+class Encoded(NamedTuple):
+    """The files of a commit. `last` is a file that has only the `footer`. For the rest, see `Columns`."""
+
+    contents: list[bytes]
+    footer: Footer
+    last: bytes
+    widened: dict[str, tuple[str, str]]  # the former and the new type of a column
+    placeholders: dict[str, str]
+    separated: dict[str, str]
+    mixed: set[str]
 
 
 class Head(NamedTuple):

@@ -5,10 +5,15 @@ So they are stored atomically with the position that causes them, and outlast me
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
-import pyarrow as pa
 
 from headworks.history.coverage import Gap
+from headworks.history.files.original_files import Footer
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 RECORDED_GAPS = b"headworks.gaps"
 RECORDED_GAPS_MAX = 100  # beyond these, the nearest ones are joined
@@ -21,7 +26,7 @@ class RecordedGaps(msgspec.Struct):
     reached_ms: int = 0
 
     @classmethod
-    def of(cls, commit: pa.Schema) -> RecordedGaps:
+    def of(cls, commit: pa.Schema | Footer) -> RecordedGaps:
         """Raises ValueError."""
         return msgspec.json.decode((commit.metadata or {}).get(RECORDED_GAPS, b"{}"), type=cls)
 

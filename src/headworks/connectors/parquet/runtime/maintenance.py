@@ -3,6 +3,8 @@
 Only files of this writer are touched, including those from before a restore. Its newest file always stays, because it
 holds the position and the columns. Sorting runs in a process of low priority, which returns its memory afterwards.
 Files are never deleted during a backup, which would miss both the old and the new ones.
+
+A stage that has not imported pyarrow runs each round in a child process; see `history/files/arrow_calls.py`.
 """
 
 from __future__ import annotations
@@ -15,39 +17,52 @@ import threading
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
 from headworks.errors import Corrupt, Error, Unavailable
 from headworks.foundation.durations import backoff_s, duration
-from headworks.history.files.due_files import expired_files, next_merge
-from headworks.history.files.expiry_mark import mark_expired
-from headworks.history.files.file_index import TIME_MIN, FileIndex, Summary
+from headworks.history.files.arrow_calls import exit_with_parent, has_arrow
 from headworks.history.files.journal import expired_undo_files, read_journal
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
 from headworks.history.files.writers import same_writers, writer_of
 from headworks.model.signals.spans import KEEPS_STATES_PATH, SignalTopic
+from headworks.model.stage.specs import Address
 from headworks.native.inherited_files import number_of, popen_options
 from headworks.native.programs import popen
-from headworks.stage.route import Route
 from headworks.stage.trusted_time import trusted_now
 from headworks.unit.calls import Endpoint, call_once
+
+if TYPE_CHECKING:
+    from headworks.history.files.file_index import FileIndex, Summary
+    from headworks.stage.route import Route
 
 INTERVAL_S_MIN, INTERVAL_S_MAX, FILES_PER_INTERVAL = 5.0, 600.0, 10
 RETRY_INTERVALS_MAX = 6
 BLOCKED_S = 6 * 3600.0  # of waiting for locks in one round
 MERGE_S_MAX = 12 * 3600.0
 MERGE_MODULE = "headworks.history.files.merging"
+ROUND_MODULE = "headworks.connectors.parquet.runtime.maintenance"
 POLL_S = 0.2
 STATE_ATTEMPTS_MAX = 3  # in a bucket that may be unreachable, or full
 log = logging.getLogger("headworks")
 
 
+class _ChildRoute(NamedTuple):
+    """The part of a `Route` that a round needs."""
+
+    target: Address
+    target_group: str
+    stopping: threading.Event
+
+
 class Maintenance:
     """`warning` describes the last round if it failed."""
 
-    def __init__(self, route: Route, storage: Storage, every_s: float) -> None:
+    def __init__(self, route: Route | _ChildRoute, storage: Storage, every_s: float) -> None:
         options = route.target.options
         self._route, self._storage = route, storage
         self._keep_s = duration(options["retention"]) if "retention" in options else 0.0
@@ -68,7 +83,10 @@ class Maintenance:
         failures = 0
         while not self._route.stopping.is_set():
             try:
-                self.run_once()
+                if isinstance(self._storage, DirectoryStorage) and not has_arrow():
+                    self._run_in_child(self._storage)
+                else:
+                    self.run_once()
                 failures, self.warning = 0, ""
             except Exception as error:  # the archive must not grow unnoticed, whatever the cause
                 if not self._route.stopping.is_set():
@@ -79,8 +97,23 @@ class Maintenance:
                 backoff_s(max(1, failures), self._interval_s, RETRY_INTERVALS_MAX * self._interval_s)
             )
 
+    def _run_in_child(self, storage: DirectoryStorage) -> None:
+        """The child takes the locks itself, and a round may be killed at any point."""
+        endpoint = Endpoint()
+        env = {**os.environ, "HEADWORKS_SOCKET": endpoint.path, "HEADWORKS_TOKEN": endpoint.token}
+        request = (self._route.target, self._route.target_group)
+        output = self._child_output(ROUND_MODULE, storage, request, env=env)
+        messages, failure = msgspec.json.decode(output, type=tuple[list[tuple[int, str]], str])
+        for level, message in messages:
+            log.log(level, "%s", message)
+        if failure:
+            raise Unavailable(failure)
+
     def run_once(self) -> None:
         """Do all work that is due. A recompute can take its turn between two merges."""
+        from headworks.history.files.due_files import next_merge
+        from headworks.history.files.file_index import FileIndex
+
         self._blocked_s, storage = 0.0, self._storage
         if not isinstance(storage, DirectoryStorage):
             self._expire(FileIndex(storage), nullcontext())
@@ -101,9 +134,11 @@ class Maintenance:
 
     def _expire(self, index: FileIndex, unobserved: AbstractContextManager[None]) -> list[StoredFile]:
         """Returns the writer's remaining files. A damaged one is reported after the others have been deleted."""
+        from headworks.history.files.due_files import expired_files
+
         listed = self._storage.list_files()
         writers = same_writers(self._storage, listed, writer_of(self._route.target_group))
-        summaries, damage = dict[StoredFile, Summary](), None
+        summaries, damage = dict[StoredFile, "Summary"](), None
         for file in _without_newest([file for file in listed if file.name.writer in writers], self._route):
             self._pause(0)
             try:
@@ -132,6 +167,9 @@ class Maintenance:
 
     def _delete(self, expired: dict[StoredFile, Summary]) -> None:
         """The mark is written first, unless the storage is too full. Rows of a wrong clock cannot move it far."""
+        from headworks.history.files.expiry_mark import mark_expired
+        from headworks.history.files.file_index import TIME_MIN
+
         before_ms = max((summary.newest_ms + 1 for summary in expired.values() if summary.rows), default=TIME_MIN)
         before_ms = min(before_ms, round((time.time() - self._keep_s) * 1000))
         self._keep_last_states(expired, before_ms)
@@ -161,15 +199,20 @@ class Maintenance:
         self._state_failures = 0
 
     def _prepare(self, storage: DirectoryStorage, originals: Sequence[StoredFile], lock: int) -> list[str]:
-        """The process inherits the lock where it can, and exits when its stdin closes."""
-        command = [sys.executable, "-P", "-m", MERGE_MODULE, str(storage.directory), storage.prefix]
+        """The process inherits the lock where it can."""
+        output = self._child_output(MERGE_MODULE, storage, originals, **popen_options([number_of(lock)]))
+        return msgspec.json.decode(output, type=list[str])
+
+    def _child_output(self, module: str, storage: DirectoryStorage, request: object, **options: Any) -> bytes:
+        """The process reads the request as a line of JSON, and exits when its stdin closes."""
+        command = [sys.executable, "-P", "-m", module, str(storage.directory), storage.prefix]
         pipe = subprocess.PIPE
-        with popen(command, stdin=pipe, stdout=pipe, stderr=pipe, **popen_options([number_of(lock)])) as process:
+        with popen(command, stdin=pipe, stdout=pipe, stderr=pipe, **options) as process:
             assert process.stdin is not None
             lifeline, process.stdin = process.stdin, None  # `communicate` would close it
             with lifeline, ExitStack() as cleanup:
                 cleanup.callback(process.kill)
-                lifeline.write(msgspec.json.encode(originals) + b"\n")
+                lifeline.write(msgspec.json.encode(request) + b"\n")
                 lifeline.flush()
                 for _ in range(int(MERGE_S_MAX / POLL_S)):
                     self._pause(0)
@@ -181,7 +224,7 @@ class Maintenance:
         if process.returncode:
             last_line = errors.decode(errors="replace").strip().rpartition("\n")[2]
             raise Unavailable(last_line or f"the merge exited with status {process.returncode}")
-        return msgspec.json.decode(output, type=list[str])
+        return bytes(output)
 
     def _pause(self, wait_s: float) -> None:
         self._blocked_s += wait_s
@@ -201,8 +244,37 @@ def _has_signals() -> bool:
     return True
 
 
-def _without_newest(own: Sequence[StoredFile], route: Route) -> Iterator[StoredFile]:
+def _without_newest(own: Sequence[StoredFile], route: Route | _ChildRoute) -> Iterator[StoredFile]:
     writer = writer_of(route.target_group)
     numbers = {file: file.name.number for file in own if file.name.is_original and file.name.writer == writer}
     newest = max(numbers.values(), default=0)
     return (file for file in own if numbers.get(file) != newest)
+
+
+class _Messages(logging.Handler):
+    """Collects the log of a round for the stage."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.entries = list[tuple[int, str]]()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.entries.append((record.levelno, record.getMessage()))
+
+
+def main() -> None:
+    """Runs one round. Arguments: the directory and the prefix. Prints the log, and the error if there is one."""
+    target, group = msgspec.json.decode(sys.stdin.buffer.readline(), type=tuple[Address, str])
+    exit_with_parent()
+    log.addHandler(messages := _Messages())
+    log.setLevel(logging.INFO)
+    route, failure = _ChildRoute(target, group, threading.Event()), ""
+    try:
+        Maintenance(route, DirectoryStorage(Path(sys.argv[1]), sys.argv[2]), every_s=0.0).run_once()
+    except (Error, OSError) as error:
+        failure = str(error)
+    sys.stdout.buffer.write(msgspec.json.encode((messages.entries, failure)))
+
+
+if __name__ == "__main__":
+    main()

@@ -13,30 +13,26 @@ Read next: `target.py`, `connectors/parquet/runtime/bucket.py`.
 
 from __future__ import annotations
 
-import io
 import json
 import threading
 import time
 import uuid
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-
-import pyarrow as pa
-import pyarrow.parquet as pq
 
 from headworks.connector_api.claims import TAG
 from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.connectors.parquet.runtime.s3_storage import STATE, BucketStorage
-from headworks.connectors.parquet.runtime.target import EVERY_S, ParquetTarget, file_settings
+from headworks.connectors.parquet.runtime.target import EVERY_S, NO_FOOTER, ParquetTarget, file_settings
 from headworks.errors import Unavailable
+from headworks.history.files import arrow_calls
 from headworks.history.files.file_names import day_of
 from headworks.history.files.lineage import DATES, date_counts
 from headworks.history.files.origin import stage_origin
-from headworks.history.files.original_files import Head, RecordBuffer
-from headworks.history.files.parquet_columns import Columns
+from headworks.history.files.original_files import Encoded, Footer, Head, RecordBuffer
 from headworks.history.files.recorded_gaps import RecordedGaps
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import Address
@@ -77,29 +73,29 @@ class S3Target(ParquetTarget):
         self._bucket.check_conditional_writes(self._staging)
         self.load()
         leftovers = set(self._bucket.names(self._staging))  # listed before fencing, so none belongs to a successor
-        committed = json.loads((self._schema.metadata or {}).get(STAGED, "{}"))
+        committed = json.loads(self._footer.metadata.get(STAGED, "{}"))
         self._staged = {name: final for name, final in committed.items() if name in leftovers}
-        self._store(self._schema.with_metadata(self._metadata(self._number)))
+        self._store(self._next_footer(self._number))
         for name in leftovers - committed.keys():
             self._bucket.delete(name)
         return {number: position for number, position in self.written.items() if number in partitions}
 
     def load(self) -> dict[int, Position]:
         """Read the stored positions without fencing. If `last` was deleted, the newest file has them."""
-        self._number, self.written, self._schema = 0, {}, Columns(pa.schema([])).schema
+        self._number, self.written, self._footer = 0, {}, NO_FOOTER
         self._recorded = RecordedGaps()
         data, self._etag = self._bucket.read(self._head)
         if self._etag:
-            self._resume_from(io.BytesIO(data), self._head, 0)
+            self._resume_from(data, self._head, 0)
         elif numbered := [
             (int(match[1]), name)
             for name in self._bucket.names()
             if (match := self._pattern.fullmatch(name.partition("/")[2] if name.startswith("date=") else name))
         ]:
             number, name = max(numbered)
-            self._resume_from(io.BytesIO(self._bucket.download(name)), name, number)
+            self._resume_from(self._bucket.download(name), name, number)
         self._positions, self._stored = dict(self.written), dict(self.written)
-        self._dates, self._new_dates = Counter(date_counts(self._schema)), Counter[str]()
+        self._dates, self._new_dates = Counter(date_counts(self._footer)), Counter[str]()
         return self.written
 
     def head(self) -> Head:
@@ -113,15 +109,16 @@ class S3Target(ParquetTarget):
             time.sleep(POLL_S)
         return head
 
-    def _write_files(self, columns: Columns, metadata: Mapping[bytes, str]) -> None:
-        self._staged = {}
-        for directory, buffer in self._partitions():
-            file, name = io.BytesIO(), f"{self._staging}/{uuid.uuid4().hex}"
-            buffer.write(file, columns, metadata)
-            self._bucket.upload(name, file.getvalue())
+    def _write_files(self, footer: Footer) -> Encoded:
+        self._staged, buffers = {}, dict(self._partitions())
+        encoded = arrow_calls.encode_files(list(buffers.values()), footer, self.edition)
+        for directory, content in zip(buffers, encoded.contents, strict=True):
+            name = f"{self._staging}/{uuid.uuid4().hex}"
+            self._bucket.upload(name, content)
             self._staged[name] = directory + self._path(self._number + 1).name
         if self._by_date:
             self._new_dates = Counter(name.removeprefix("date=").partition("/")[0] for name in self._staged.values())
+        return encoded
 
     def _partitions(self) -> Iterator[tuple[str, RecordBuffer]]:
         """In name order, so that the last file has the widest schema."""
@@ -134,13 +131,13 @@ class S3Target(ParquetTarget):
                 buffers[date_directory(record.timestamp_ms)].add((record,))
         yield from sorted(buffers.items())
 
-    def _store(self, schema: pa.Schema) -> None:
-        """Commit, and publish the staged files."""
-        head, metadata = io.BytesIO(), {STAGED: json.dumps(self._staged), NONCE: uuid.uuid4().hex}
+    def _store(self, footer: Footer, content: bytes = b"") -> None:
+        """Commit, and publish the staged files. The head has more metadata than `content`."""
         dates = dict(sorted((self._dates + self._new_dates).items())[-DATES_MAX:])
-        metadata[DATES] = json.dumps(dates)
-        pq.ParquetWriter(head, schema.with_metadata(schema.metadata | metadata)).close()
-        if not (etag := self._bucket.swap(self._head, head.getvalue(), self._etag)):
+        added = {STAGED: json.dumps(self._staged), NONCE: uuid.uuid4().hex, DATES: json.dumps(dates)}
+        metadata = {**footer.metadata, **{name: text.encode() for name, text in added.items()}}
+        head = arrow_calls.encode_footer(Footer(footer.columns, metadata))
+        if not (etag := self._bucket.swap(self._head, head, self._etag)):
             raise Unavailable(f"cannot write to {self._bucket.shown}: another process has changed the position")
         for name, final in self._staged.items():
             self._bucket.move(name, final)
@@ -151,6 +148,7 @@ class S3Target(ParquetTarget):
 
 def create_target(route: Route) -> S3Target:
     """The constructor of S3 targets."""
+    arrow_calls.keep_arrow()  # each attempt to open the bucket writes its head
     by_date = "partition" in route.target.options
     name, every_s = file_settings(route)
     target = S3Target(Bucket(route.target), name, every_s, route.stopping, by_date=by_date)

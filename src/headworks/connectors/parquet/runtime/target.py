@@ -5,7 +5,7 @@ A file is renamed into place when it is complete. Its metadata holds the stage's
 cannot disagree after a crash. Users move files away, so a hidden file without rows repeats the newest metadata and
 schema. A lock excludes other processes of the stage.
 
-Read next: `history/files/parquet_columns.py`.
+Read next: `history/files/parquet_columns.py`, and `history/files/arrow_calls.py` for why this avoids pyarrow.
 """
 
 from __future__ import annotations
@@ -19,11 +19,8 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
-from typing import BinaryIO
-
-import pyarrow as pa
-import pyarrow.parquet as pq
 
 from headworks.connector_api.claims import TAG
 from headworks.connectors.parquet.runtime.maintenance import Maintenance
@@ -31,17 +28,19 @@ from headworks.errors import Conflict, Unavailable
 from headworks.foundation import files
 from headworks.foundation.durations import duration
 from headworks.history.coverage import joined
+from headworks.history.files import arrow_calls
 from headworks.history.files.handshake import Handshake
 from headworks.history.files.lineage import POSITIONS
 from headworks.history.files.origin import NO_TOPIC, ORIGIN, stage_origin
 from headworks.history.files.original_files import (
     BYTES_MAX,
     RECORDS_MAX,
+    Encoded,
+    Footer,
     Head,
     RecordBuffer,
     file_prefix,
 )
-from headworks.history.files.parquet_columns import Columns
 from headworks.history.files.recorded_gaps import RECORDED_GAPS, RECORDED_GAPS_MAX, RecordedGaps
 from headworks.history.files.storage import DirectoryStorage
 from headworks.history.topic_coverage import TopicCoverage
@@ -54,8 +53,13 @@ from headworks.stage.route import Route
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
 
+if find_spec("pyarrow") is None:  # or the stage would fail only at its first file
+    raise ModuleNotFoundError("No module named 'pyarrow'", name="pyarrow")
+
 EVERY_S = 3600.0
+BUSY_S, BUSY_FILES = 120.0, 5  # an archive keeps pyarrow after this many files in a row that follow within this time
 NUMBER = b"headworks.number"  # file metadata: the sequence number in the file name
+NO_FOOTER = Footer(b"", {})
 
 
 class ParquetTarget:
@@ -67,7 +71,8 @@ class ParquetTarget:
         self._directory, self._name, self.delay_s, self._stopping = Path(directory), name, max(every_s, 1e-9), stopping
         self.throttled_until, self._notices, self._shown = 0.0, Notices(), directory.rstrip("/")
         self._widenings: dict[str, str] = {}  # the latest warning of each column
-        self._schema = pa.schema([])  # of the newest file
+        self._footer = NO_FOOTER  # of the newest file
+        self._committed_at, self._busy_files = time.monotonic(), 0
         self._last = self._directory / f".{name}.last"
         self._pattern = re.compile(rf"{re.escape(name)}-(\d+)\.parquet")
         self._lock, self._number, self.takes_several = -1, 0, True
@@ -102,43 +107,46 @@ class ParquetTarget:
             numbers = [
                 int(match[1]) for name in os.listdir(self._directory) if (match := self._pattern.fullmatch(name))
             ]
-            self._number, self.written, self._schema = 0, {}, Columns(pa.schema([])).schema
+            self._number, self.written, self._footer = 0, {}, NO_FOOTER
             self._recorded = RecordedGaps()
             if self._last.exists():
-                self._resume_from(self._last, self._last.name, 0)
+                self._resume_from(self._last.read_bytes(), self._last.name, 0)
             if max(numbers, default=0) > self._number:
                 newest = self._path(max(numbers))
-                self._resume_from(newest, newest.name, max(numbers))
+                self._resume_from(newest.read_bytes(), newest.name, max(numbers))
             self._adopt_columns()
         self._positions, self._stored = dict(self.written), dict(self.written)
         return self.written
 
     def _adopt_columns(self) -> None:
         if self._handshake:
-            self._schema = self._handshake.columns_after(self._name, self._number, self._schema)
+            columns = self._handshake.columns_after(self._name, self._number, self._footer.columns)
+            self._footer = self._footer._replace(columns=columns)
 
     def head(self) -> Head:
         """Read the latest commit, without disturbing the writer."""
+        from headworks.history.files.file_contents import schema_of
+
         self.load()
-        return Head(self._number, self.written, self._schema)
+        return Head(self._number, self.written, schema_of(self._footer))
 
     def _path(self, number: int) -> Path:
         return self._directory / f"{self._name}-{number:09}.parquet"
 
-    def _resume_from(self, file: Path | BinaryIO, name: str, number: int) -> None:
+    def _resume_from(self, content: bytes, name: str, number: int) -> None:
         """Load the position and schema of the newest file."""
         try:
-            schema = pq.read_schema(file)
-            metadata = schema.metadata or {}
+            footer = arrow_calls.read_footer(content)
+            metadata = footer.metadata
             self.written = {
                 int(partition): Position(*fields) for partition, fields in json.loads(metadata[POSITIONS]).items()
             }
             self._number = number or int(metadata[NUMBER])
-            self._recorded = RecordedGaps.of(schema)
+            self._recorded = RecordedGaps.of(footer)
         except (ValueError, KeyError) as error:
             problem = f"cannot resume writing to {self._shown}: {name} is corrupt or was not written by this stage"
             raise Conflict(problem, hint="move the file out of the directory") from error
-        self._schema = schema
+        self._footer = footer
 
     def note_move(self, source: str, places: Mapping[int, Position]) -> None:
         """Record the gap up to these positions with the next commit."""
@@ -165,6 +173,8 @@ class ParquetTarget:
         if not self._buffer.count:  # reading these records again would make no row either
             self.written = dict(self._positions)
         if self._buffer.count >= RECORDS_MAX or self._buffer.size_bytes >= BYTES_MAX:
+            if time.monotonic() - self._since < BUSY_S:
+                arrow_calls.keep_arrow()
             self._finish()
 
     def tick(self) -> None:
@@ -186,22 +196,21 @@ class ParquetTarget:
         if self._buffer.count:
             self._finish()
         elif self._positions != self._stored:
-            self._store(self._schema.with_metadata(self._metadata(self._number)))
+            self._store(self._next_footer(self._number))
 
-    def _metadata(self, number: int) -> dict[bytes, str]:
-        return {
+    def _next_footer(self, number: int) -> Footer:
+        metadata = {
             POSITIONS: json.dumps(self._positions),
             NUMBER: str(number),
             ORIGIN: self.origin,
             RECORDED_GAPS: self._recorded.text,
         }
+        return Footer(self._footer.columns, {name: text.encode() for name, text in metadata.items()})
 
-    def _store(self, schema: pa.Schema) -> None:
-        """Write the hidden file."""
-        last = pa.BufferOutputStream()
-        pq.ParquetWriter(last, schema).close()
+    def _store(self, footer: Footer, content: bytes = b"") -> None:
+        """Write the hidden file. `content` is the footer as a file, if that is at hand."""
         with self._translated_errors():
-            files.replace(self._last, last.getvalue().to_pybytes(), durable=True, mode=0o666)
+            files.replace(self._last, content or arrow_calls.encode_footer(footer), durable=True, mode=0o666)
         self._stored = dict(self._positions)
 
     def _finish(self) -> None:
@@ -214,29 +223,40 @@ class ParquetTarget:
             self._commit()
 
     def _commit(self) -> None:
-        columns, metadata = Columns(self._schema, self.edition), self._metadata(self._number + 1)
-        path = self._path(self._number + 1)
-        self._write_files(columns, metadata)
-        schema = columns.schema.with_metadata(metadata)
-        for field in self._schema:
-            if (widened := schema.field(field.name).type) != field.type:
-                warning = f"column `{field.name}` changes from {field.type} to {widened} in {path.name}"
-                logging.getLogger("headworks").warning("%s", warning)
-                self._widenings[field.name] = warning
-        for name, value in columns.placeholders.items():
-            self._notices.add(name, f"column `{name}` of {self._shown}: the placeholder {value!r} is stored as null")
-        for name, companion in columns.separated.items():
-            self._notices.add(name, f"column `{name}` of {self._shown}: values of another type are in `{companion}`")
-        for name in columns.mixed - self._widenings.keys():
-            self._notices.add(name, f"the string column `{name}` of {self._shown} receives numbers")
-        self._store(schema)
+        self._keep_arrow_if_busy()
+        encoded = self._write_files(self._next_footer(self._number + 1))
+        self._report_columns(encoded)
+        self._store(encoded.footer, encoded.last)
         self._number += 1
-        self._schema, self._buffer, self.written = schema, RecordBuffer(), dict(self._positions)
+        self._footer, self._buffer, self.written = encoded.footer, RecordBuffer(), dict(self._positions)
 
-    def _write_files(self, columns: Columns, metadata: Mapping[bytes, str]) -> None:
+    def _keep_arrow_if_busy(self) -> None:
+        """Files may be frequent whatever `every` is, as when the topic has a short retention."""
+        now = time.monotonic()
+        self._busy_files = self._busy_files + 1 if now - self._committed_at < BUSY_S else 0
+        self._committed_at = now
+        if self._busy_files >= BUSY_FILES:
+            arrow_calls.keep_arrow()
+
+    def _write_files(self, footer: Footer) -> Encoded:
         path, new = self._path(self._number + 1), self._directory / f".{self._name}.new"
-        with self._translated_errors(), files.creating(path, mode=0o666, new=new) as file:
-            self._buffer.write(file, columns, metadata)
+        with self._translated_errors():
+            encoded = arrow_calls.encode_files([self._buffer], footer, self.edition)
+            with files.creating(path, mode=0o666, new=new) as file:
+                file.write(encoded.contents[0])
+        return encoded
+
+    def _report_columns(self, encoded: Encoded) -> None:
+        for name, (old, new) in encoded.widened.items():
+            warning = f"column `{name}` changes from {old} to {new} in {self._path(self._number + 1).name}"
+            logging.getLogger("headworks").warning("%s", warning)
+            self._widenings[name] = warning
+        for name, value in encoded.placeholders.items():
+            self._notices.add(name, f"column `{name}` of {self._shown}: the placeholder {value!r} is stored as null")
+        for name, companion in encoded.separated.items():
+            self._notices.add(name, f"column `{name}` of {self._shown}: values of another type are in `{companion}`")
+        for name in encoded.mixed - self._widenings.keys():
+            self._notices.add(name, f"the string column `{name}` of {self._shown} receives numbers")
 
     def close(self) -> None:
         """Buffered records are written if the stage is stopping. Otherwise they are dropped and read again."""
@@ -271,6 +291,8 @@ def file_settings(route: Route) -> tuple[str, float]:
 def create_target(route: Route) -> ParquetTarget:
     """The constructor of Parquet targets."""
     name, every_s = file_settings(route)
+    if every_s < BUSY_S:
+        arrow_calls.keep_arrow()
     target = ParquetTarget(route.target.place, name, every_s, route.stopping)
     target.maintenance = Maintenance(route, DirectoryStorage(Path(route.target.place), TAG.sub("", name)), every_s)
     target.source_client = partial(route.client, route.source)
