@@ -87,7 +87,8 @@ class SimulatedTransactions:
     def __init__(self, cluster, id):
         self._cluster, self._id, self._epoch = cluster, id, cluster.epochs[id]
 
-    def commit_records(self, topic, records, move):
+    def commit_records(self, topic, records, move, state=None):
+        assert state is None
         self._commit([move])
         self._cluster.append(topic, records)
         self._cluster.before_request()  # the response may be lost

@@ -19,6 +19,7 @@ WATCHDOG_VARIABLE = "HEADWORKS_STAGE_WATCHDOG"  # set unless the heartbeats are 
 WATCHDOG_S = 30.0
 WORKER_ARGUMENT = "headworks-worker-"  # followed by the worker's PID, in the command line of a placeholder
 THREAD_NAME = "stage-"  # followed by the placeholder's PID, for every thread of its stage
+TICK_THREAD_NAME = "tick"
 ADDRESSES_VARIABLE = "HEADWORKS_STAGE_LISTEN"  # outside Linux: the `listen` addresses, which the stage binds itself
 FIRST_LISTENER = 3  # see sd_listen_fds(3)
 
@@ -37,7 +38,7 @@ def worker_of(pid: int) -> int | None:
 
 
 def worker_shares(pids: Iterable[int]) -> dict[int, Usage]:
-    """For each placeholder among these: the CPU time of its stage's threads, and an equal part of the worker's RSS."""
+    """For each placeholder among these: the CPU time of its threads, and equal parts of the tick and the RSS."""
     workers = {pid: worker for pid in pids if (worker := worker_of(pid))}
     samples = {worker: (thread_ticks(worker), stat(worker).rss_pages) for worker in set(workers.values())}
     shares = {}
@@ -45,5 +46,7 @@ def worker_shares(pids: Iterable[int]) -> dict[int, Usage]:
         ticks, rss_pages = samples[worker]
         if (own_ticks := ticks.get(f"{THREAD_NAME}{pid}")) is not None:
             stages = sum(name.startswith(THREAD_NAME) for name in ticks)
-            shares[pid] = Usage(own_ticks / TICKS_PER_S, rss_pages * PAGE_BYTES // stages, 1)
+            shares[pid] = Usage(
+                (own_ticks + ticks.get(TICK_THREAD_NAME, 0) / stages) / TICKS_PER_S, rss_pages * PAGE_BYTES // stages, 1
+            )
     return shares

@@ -38,6 +38,9 @@ from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.raw_payloads import RawPayloadDelivery
 from headworks.stage.releases.tracker import ReleaseTracker
 from headworks.stage.route import Route
+from headworks.stage.run_context import current_run
+from headworks.stage.tick.reader import TickReader
+from headworks.stage.tick.ticks import PLATFORM_CLUSTER, Ticks
 from headworks.stage.transforms.decoding import RecordDecoder, target_types
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.stateful import StatefulDelivery, StatefulSql
@@ -74,9 +77,26 @@ def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> li
             ends = ends._replace(releases=ReleaseTracker(route, target))
         title = route.target.shown if route.target.is_shared else route.target.label
         deliveries.append(_delivery_of(title, ends, route))
+        if (ticks := current_run().ticks) is not None:
+            _connect_to_tick(deliveries[-1], ends, route, ticks)
         if not (spec.window_s or spec.rule):
             deliveries[-1].relay = ChangeRelay(spec, route.target, QueryWatch(spec.sql, edition=spec.edition))
     return deliveries
+
+
+def _connect_to_tick(delivery: Delivery, ends: Ends, route: Route, ticks: Ticks) -> None:
+    """Let a delivery share the fetch of its worker, and take turns unless its steps wait by design."""
+    spec, source, is_rule = route.spec, ends.source, route.spec.rule is not None
+    delivery.may_share_commit = route.target.is_platform_topic
+    waits = bool(spec.window_s or spec.lookups or ends.every_s) or delivery.reads_ahead
+    delivery.may_take_turns = (delivery.may_share_commit or is_rule) and not waits
+    if isinstance(delivery, LiveSourceDelivery) and delivery.may_take_turns:
+        delivery.offer_turns(ticks.current(PLATFORM_CLUSTER, partial(route.client, route.target)))
+    if not isinstance(source, TopicSource) or ends.every_s:
+        return
+    if is_rule or (route.source.is_platform_topic and not source.prefetches):
+        delivery.reader = TickReader(ticks, route)
+        source.share_fetches(delivery.reader)
 
 
 def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:

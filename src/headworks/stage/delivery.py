@@ -6,7 +6,9 @@
 After any error, the delivery reopens both ends and resumes from the target's position, so a lost response is harmless.
 A record that the target rejects is isolated by bisecting the batch, and dead-lettered.
 
-Read next: `interface.py`.
+In a worker, a healthy delivery leaves its steps to the tick, which commits for many between their two halves.
+
+Read next: `interface.py`, `tick/`.
 """
 
 from __future__ import annotations
@@ -14,10 +16,12 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, cast
 
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.foundation.durations import backoff_s
@@ -39,9 +43,17 @@ from headworks.stage.interface import (
     Suspendable,
     move_position,
 )
+from headworks.stage.tick.slots import next_slot
 from headworks.stage.transforms.transform import Result, Sql, Transform, Unchanged, lookups_of
 from headworks.streams.log.record_batch import Record
 from headworks.unit.storing_node import StoringNode
+
+if TYPE_CHECKING:
+    from headworks.stage.kafka.topic_target import TopicTarget
+    from headworks.stage.tick.reader import TickReader
+    from headworks.stage.tick.tick import Tick
+    from headworks.streams.client.interface import KafkaClient
+    from headworks.streams.client.transactions import PreparedCommit
 
 READ_S = 0.5  # the usual read timeout, which also bounds the delay of a stop
 IDLE_S_MAX = 20.0  # the wait of an idle delivery grows to this
@@ -74,9 +86,10 @@ class Progress:
 
 
 class Delivery:
-    """Runs in its own thread. `name` is the target's display name."""
+    """One thread at a time runs it. `name` is the target's display name."""
 
     shares_reports = False  # its counts reach the platform in a report for several deliveries
+    reads_ahead = False  # its reads wait for later records
 
     def __init__(self, name: str, ends: Ends, transform: Transform) -> None:
         self.name = name
@@ -101,6 +114,11 @@ class Delivery:
         self.progress = Progress()
         self.counts = RecordCounts()  # of this run; replaced as a whole, because other threads read it
         self._arrivals = lookups.arrivals if (lookups := lookups_of(transform)) else None
+        self.reader: TickReader | None = None  # set by `assemble.py`, like the next two
+        self.may_take_turns = self.may_share_commit = False
+        self.due_at = 0.0  # of its next turn, unless input arrives
+        self._turn: Sequence[Batch] = ()  # the input of the current one
+        self._on_commit: list[Callable[[], None]] | None = None  # while its writes await a shared commit
         self.relay: ChangeRelay | None = None  # set by `assemble.py`
         self.has_crashed = False
         self.is_archive_behind = bool(self._target.delay_s)  # until a stop has written the buffered records
@@ -127,9 +145,19 @@ class Delivery:
         return None
 
     def run(self, stopping: threading.Event) -> None:
-        """Run until `stopping` is set. An unexpected exception also sets it, so that the stage restarts."""
+        """Run `life` in the calling thread alone."""
+        for _ in self.life(stopping):
+            pass
+
+    def life(self, stopping: threading.Event) -> Generator[Tick, None, None]:
+        """Run until `stopping` is set. An unexpected exception also sets it, so that the stage restarts.
+
+        Yields after each step after which a tick could take over. Throw in the error of a turn.
+        """
         try:
-            self._run(stopping)
+            yield from self._run(stopping)
+        except GeneratorExit:
+            raise
         except BaseException:
             self.has_crashed = True
             stopping.set()
@@ -137,7 +165,7 @@ class Delivery:
         finally:
             self._close()
 
-    def _run(self, stopping: threading.Event) -> None:
+    def _run(self, stopping: threading.Event) -> Generator[Tick, None, None]:
         if self._arrivals is not None:
             self._arrivals.stopping = stopping
         failures, is_open = 0, False
@@ -151,6 +179,8 @@ class Delivery:
                         self._run_interval(stopping)
                     else:
                         self._throttle(self._step(), stopping)
+                    if (tick := self.tick) is not None:
+                        yield from self._take_turns(tick)
                 if isinstance(self._source, Holding) and self._source.is_holding:
                     self._step()
             except Error as error:
@@ -163,6 +193,14 @@ class Delivery:
                 stopping.wait(max(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX), throttled_s))
         if self._is_resumed:
             self._finish(is_open=is_open)
+
+    def _take_turns(self, tick: Tick) -> Generator[Tick, None, None]:
+        try:
+            yield tick
+        except Refused:  # only a transaction of its own can isolate the record
+            self._close(will_retry=True)
+            self._open()
+            self._step()
 
     def _finish(self, *, is_open: bool) -> None:
         """Write the buffered records and the position from which a replacement stage starts."""
@@ -241,13 +279,28 @@ class Delivery:
     def _step(self) -> Sequence[Batch]:
         """Deliver the available records and return their batches."""
         batches = self._read()
+        self._deliver_input(batches)
+        self._conclude(batches)
+        return batches
+
+    def _deliver_input(self, batches: Sequence[Batch]) -> None:
         self._report_loss()  # before a write moves the position past the evidence
         if batches:
             with self._writing():
                 self._deliver_all(batches)
-            self._dead_lettered.clear()
+            self._after_commit(self._dead_lettered.clear)
             self._positions |= {batch.partition: batch.following for batch in batches}
         self._write_due()
+
+    def _after_commit(self, action: Callable[[], None]) -> None:
+        """Do something quick once the writes so far are durable, which they are already outside a turn."""
+        if self._on_commit is None:
+            action()
+        else:
+            self._on_commit.append(action)
+
+    def _conclude(self, batches: Sequence[Batch]) -> None:
+        """The part of a step that follows its commit."""
         self._acknowledge(self._target.written)
         self._respond(batches)
         self._measure_backlog()
@@ -255,16 +308,21 @@ class Delivery:
             self._blocked_at = None
             self._update_progress(problem="")
             log.info("%s: recovered", self.name)
-        return batches
 
-    def _read(self) -> list[Batch]:
-        """An idle delivery waits as long as it has been idle. Records end the wait at once."""
+    def _plan_wait(self) -> float:
+        """The time until the next step without input. An idle delivery waits as long as it has been idle."""
         now = time.monotonic()
         self.is_idle = self._can_idle()
         idle_s = min(now - self._active_at, IDLE_S_MAX) if self.is_idle else 0.0
         self._busy_since = now + idle_s
+        return max(READ_S, idle_s)
+
+    def _read(self, wait_s: float | None = None) -> list[Batch]:
+        """Records end the wait at once."""
+        wait_s = self._plan_wait() if wait_s is None else wait_s
+        was_idle = self.is_idle
         try:
-            batches = self._read_source(max(READ_S, idle_s))
+            batches = self._read_source(wait_s)
         except Error:
             with suppress(Error):  # reopening drops the buffer, which may have the only copy of deleted records
                 self._write_expiring()
@@ -272,9 +330,9 @@ class Delivery:
         if batches:
             if self._arrivals is not None:
                 self._arrivals.note(self._source, self._positions, batches)
-            self._busy_since = min(self._busy_since, time.monotonic())
+            self._busy_since = min(self._busy_since or inf, time.monotonic())
             self._note_activity()
-            if idle_s:
+            if was_idle:
                 self._target.tick()  # a database may have been moved or restored meanwhile
         return batches
 
@@ -403,6 +461,9 @@ class Delivery:
 
     def _count(self, counts: RecordCounts) -> None:
         """Count records whose position has been written."""
+        self._after_commit(partial(self._add_counts, counts))
+
+    def _add_counts(self, counts: RecordCounts) -> None:
         self.counts += counts
         self._update_progress(delivered=self.progress.delivered + counts.received - counts.dead)
 
@@ -486,6 +547,84 @@ class Delivery:
             log.error("dead-lettered record %s of %s: %s", record.offset, origin, reason)
         if len(failures) > LOGGED_LETTERS_MAX:
             log.error("dead-lettered %s more records of %s", len(failures) - LOGGED_LETTERS_MAX, origin)
+
+    # --- turns in a tick; see `tick/seat.py`
+
+    @property
+    def tick(self) -> Tick | None:
+        """The tick that could run its next step."""
+        if not self.may_take_turns or self.progress.problem or not self._is_useful_in_tick():
+            return None
+        return self._input_tick()
+
+    def _is_useful_in_tick(self) -> bool:
+        return self.can_share_commit
+
+    def _input_tick(self) -> Tick | None:
+        return self.reader.tick if self.reader is not None else None
+
+    @property
+    def _topic_target(self) -> TopicTarget:
+        return cast("TopicTarget", self._target)
+
+    @property
+    def can_share_commit(self) -> bool:
+        return self.may_share_commit and self._topic_target.can_share_commit
+
+    @property
+    def target_client(self) -> KafkaClient:
+        return self._topic_target.client
+
+    @property
+    def has_input(self) -> bool:
+        """Whether records are waiting in memory."""
+        return self.reader is not None and self.reader.has_frames
+
+    def plan_turn(self) -> None:
+        """Set `due_at`. A source that merges partitions may hold further records."""
+        may_hold_more = bool(self._turn) and len(self._positions) > 1
+        self._turn, self.due_at = (), self._next_turn_at()
+        if may_hold_more:
+            self.due_at = 0.0
+
+    def _next_turn_at(self) -> float:
+        return next_slot(time.monotonic() + self._plan_wait() - READ_S / 2, READ_S)
+
+    def needs_turn(self) -> bool:
+        """Whether the tick must call `begin_turn`."""
+        return self.has_input or time.monotonic() >= self.due_at
+
+    def begin_turn(self) -> PreparedCommit | None:
+        """The first half of a step. Its writes are returned as one transaction, for `confirm_turn` to follow."""
+        self._topic_target.gather()
+        self._on_commit = []
+        try:
+            self._turn = self._read(0.0)
+            self._deliver_input(self._turn)
+            return self._topic_target.prepare_gathered()
+        except BaseException:
+            self._abandon_turn()
+            raise
+
+    def confirm_turn(self, error: Exception | None) -> None:
+        """Take the outcome of the transaction, and raise its error."""
+        if error is not None:
+            self._abandon_turn()
+            with self._writing():
+                self._topic_target.raise_translated(error)
+        actions, self._on_commit = self._on_commit or [], None
+        self._topic_target.end_gathering(is_committed=True)
+        for action in actions:
+            action()
+
+    def _abandon_turn(self) -> None:
+        self._on_commit = None
+        self._topic_target.end_gathering(is_committed=False)
+
+    def end_turn(self) -> None:
+        """The second half of a step."""
+        self._conclude(self._turn)
+        self.plan_turn()
 
     # --- status reporting
 

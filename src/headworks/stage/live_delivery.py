@@ -23,8 +23,10 @@ from headworks.stage.interface import Ends
 from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.live_source import LiveSource
 from headworks.stage.route import Route
+from headworks.stage.signals.background_source import BackgroundSource
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.signals.topic_tail import edge_offsets
+from headworks.stage.tick.tick import Tick
 from headworks.stage.transforms.transform import Transform, Unchanged
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
@@ -46,6 +48,7 @@ class LiveSourceDelivery(Delivery):
             self._topic, route.source.kind, source.units, connect=partial(route.client, route.target)
         )
         self._marked_at, self._marked_offset = 0.0, 0
+        self._tick: Tick | None = None
         self.feed.has_fixed_fields = source.has_fixed_fields and isinstance(transform, Unchanged)
         self._may_filter = bool(route.spec.program or route.spec.plugin or _FILTER.search(route.spec.sql))
 
@@ -110,4 +113,23 @@ class LiveSourceDelivery(Delivery):
 
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
         super()._write_output(records, positions)
-        self.feed.add(records)
+        self._after_commit(partial(self.feed.add, records))
+
+    # --- turns in a tick
+
+    def offer_turns(self, tick: Tick) -> None:
+        """A source that receives in the delivery's thread needs that for itself."""
+        if isinstance(self._live_source, BackgroundSource):
+            self._live_source.join_tick(tick.wake)
+            self._tick = tick
+
+    def _input_tick(self) -> Tick | None:
+        return self._tick
+
+    @property
+    def has_input(self) -> bool:
+        return cast(BackgroundSource, self._live_source).has_unreceived
+
+    def plan_turn(self) -> None:
+        super().plan_turn()
+        self.due_at = min(self.due_at, self._live_source.batch_due_at())

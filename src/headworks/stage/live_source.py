@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import NamedTuple
 
+from headworks.connector_api.declaration import COMMIT_INTERVAL_S
 from headworks.connector_api.registry import commit_interval_s
 from headworks.errors import Refused
 from headworks.foundation.durations import span
@@ -28,6 +29,7 @@ from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.missed_input import MissedInput
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
+from headworks.stage.tick.slots import next_slot
 from headworks.streams.log.record_batch import Record
 
 MALFORMED = "hw-malformed"
@@ -58,6 +60,7 @@ class LiveSource:
     """
 
     has_sender_queue = False  # the sender keeps messages while the stage does not receive
+    is_in_tick = False  # it keeps to the grid of the worker's other sources, so that they share their commits
     has_fixed_fields = False  # all records of a key have the same fields, in the same order
     notes_time = False  # the note is the time of the last batch, from which the next run measures its gap
 
@@ -158,7 +161,7 @@ class LiveSource:
     def _next_batch(self, wait_s: float) -> list[Record]:
         """Receive for up to `wait_s`, and return the held records if they are due."""
         deadline = time.monotonic() + wait_s
-        while (due_at := self._batch_due_at()) > (now := time.monotonic()):
+        while (due_at := self.batch_due_at()) > (now := time.monotonic()):
             records = self.receive(max(0.0, min(deadline, due_at) - now))
             if self._queue:
                 self._queue.observe(records, wait_s, self.previous_run_at)
@@ -169,16 +172,19 @@ class LiveSource:
             self._held += records
             self._held_bytes += value_bytes(records)
             now = time.monotonic()
-            if (now >= deadline or self._stopping.is_set()) and self._batch_due_at() > now:
+            if (now >= deadline or self._stopping.is_set()) and self.batch_due_at() > now:
                 return []
         on_time = 0 <= now - self._commit_at < self.interval_s / 10  # keeps a poller of the same period in step
         self._commit_at = (self._commit_at if on_time else now) + self.interval_s
+        if self.is_in_tick and self.interval_s <= COMMIT_INTERVAL_S:
+            self._commit_at = next_slot(now, self.interval_s)
         if self.notes_time and not (self._queue and self._queue.is_draining):  # the rest of a queue is older
             self.note_time()
         batch, self._held, self._held_bytes = self._held, [], 0
         return batch
 
-    def _batch_due_at(self) -> float:
+    def batch_due_at(self) -> float:
+        """The monotonic time from which `read` returns the held records."""
         if not self._held:
             return inf
         if len(self._held) >= BATCH_RECORDS_MAX or self._held_bytes >= BATCH_BYTES_MAX or self._stopping.is_set():

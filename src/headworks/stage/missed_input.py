@@ -15,6 +15,7 @@ from enum import Enum
 CLEAR_S = 30.0  # without a further miss
 SKIPPED_S_MIN = 5.0  # the polling time, summed over devices, from which skipped polls are a warning
 GAP_S_MIN = 20.0  # likewise for a restart
+GRID_STEP_S_MAX = 0.04
 
 
 class Cause(Enum):
@@ -102,3 +103,8 @@ class PollSchedule:
         skipped = max(0, int((now - self.due_at) // self.every_s))
         self.due_at += (skipped + 1) * self.every_s
         return skipped
+
+    def approach_grid(self) -> None:
+        """Shorten this interval slightly, until the polls begin on a whole second like those of other sources."""
+        if self.every_s % 1 == 0:
+            self.due_at -= min(self.due_at % 1, GRID_STEP_S_MAX)

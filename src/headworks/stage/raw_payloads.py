@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import cast
 
 from headworks.model.stage.positions import Position
@@ -26,6 +27,6 @@ class RawPayloadDelivery(LiveSourceDelivery):
         payloads = cast(LiveSource, self._source).payloads(self._target.written[0].offset, positions[0].offset)
         if payloads:
             cast(TopicTarget, self._target).write_with_state(records, positions, (self._raw_topic, payloads))
-            self.feed.add(records)
+            self._after_commit(partial(self.feed.add, records))
         else:
             super()._write_output(records, positions)

@@ -9,8 +9,12 @@ import threading
 from collections.abc import Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from headworks.unit import Unit, this_run
+
+if TYPE_CHECKING:
+    from headworks.stage.tick.ticks import Ticks
 
 
 @dataclass
@@ -38,6 +42,7 @@ class RunContext:
 
     unit: Unit
     listeners: Sequence[int] | None = None
+    ticks: Ticks | None = None  # of the worker
     incidents: PendingIncidents = field(default_factory=PendingIncidents)
     facts: Facts = field(default_factory=Facts)
 

@@ -1,4 +1,4 @@
-"""Runs a stage with one thread per target, and reports a combined status line for `hw ps` and `hw why`.
+"""Runs a stage with one delivery per target, and reports a combined status line for `hw ps` and `hw why`.
 
 A stage stops after the batches that are being written. The next run writes the rest. If an archive is left behind, the
 exit status shows that, and `hw down` reports it.
@@ -9,7 +9,6 @@ from __future__ import annotations
 import gc
 import logging
 import os
-import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
@@ -38,6 +37,7 @@ from headworks.stage.delivery import IDLE_S_MAX, Delivery, Progress
 from headworks.stage.live_delivery import LiveSourceDelivery
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.run_context import current_run
+from headworks.stage.tick.seat import Seat
 from headworks.stage.watchdog import Watchdog
 from headworks.unit.calls import variable
 
@@ -75,9 +75,9 @@ def run_stage(stopping: PollableEvent, before_start: Callable[[], None] = lambda
     active = PollableEvent()
     for delivery in deliveries:
         delivery.on_active = active.set
-    threads = [threading.Thread(target=item.run, args=(stopping,), name=item.name, daemon=True) for item in deliveries]
-    for thread in threads:
-        thread.start()
+    seats = [Seat(delivery, stopping) for delivery in deliveries]
+    for seat in seats:
+        seat.start()
     with closing(watchdog):
         watchdog.feed()
         current_run().unit.ready()
@@ -92,10 +92,12 @@ def run_stage(stopping: PollableEvent, before_start: Callable[[], None] = lambda
             if is_idle:
                 ready([stopping, active], timeout_s=IDLE_S_MAX)
     deadline = time.monotonic() + END_S
-    for thread in threads:
-        thread.join(max(0.0, deadline - time.monotonic()))
-    for delivery, thread in zip(deliveries, threads, strict=True):
-        if isinstance(delivery, LiveSourceDelivery) and not (thread.is_alive() or delivery.has_crashed):
+    for seat in seats:
+        seat.stop()
+    for seat in seats:
+        seat.wait(max(0.0, deadline - time.monotonic()))
+    for delivery, seat in zip(deliveries, seats, strict=True):
+        if isinstance(delivery, LiveSourceDelivery) and seat.has_ended and not delivery.has_crashed:
             delivery.report_stop()
     incidents.flush()
     return _exit_status(deliveries)

@@ -1,4 +1,4 @@
-"""The worker: one process that runs many stages as threads, since an interpreter takes 17 MB.
+"""The worker: one process that runs many stages, since an interpreter takes 17 MB. They share a tick (`tick/`).
 
 The first placeholder starts it (`placeholder.py`), with a listening socket as stdin. It exits with its last stage.
 
@@ -39,6 +39,7 @@ from headworks.stage.placeholder import NUMBER, RESTART, START, receive_exactly
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.run_context import RunContext, run_context
 from headworks.stage.running import END_S, run_stage, tune_garbage_collector
+from headworks.stage.tick.ticks import Ticks
 from headworks.unit import Unit
 from headworks.unit.calls import run_variables
 from headworks.unit.channel import EXIT_FLUSH_S
@@ -52,6 +53,7 @@ RETIRE_S = 1.0  # for the other stages when one is stuck; with `END_S` less than
 # pyarrow loads these optional modules if it can, which takes 12 MB. No connector uses them.
 UNUSED_MODULES = ("pyarrow._azurefs", "pyarrow._gcsfs", "pyarrow._hdfs", "pyarrow._s3fs")
 _CREDENTIALS = struct.Struct("3i")
+_ticks = Ticks()
 
 
 class HostedStage:
@@ -97,7 +99,7 @@ class HostedStage:
         threads.enter()
         run_variables.set(ChainMap(variables, os.environ))
         self.name, unit = variables["HEADWORKS_UNIT"], Unit()
-        run_context.set(RunContext(unit, listeners))
+        run_context.set(RunContext(unit, listeners, _ticks))
         importlib.invalidate_caches()  # a missing driver may have been installed meanwhile
         self.is_stuck = True  # until the opposite is known
         try:

@@ -19,6 +19,12 @@ from weakref import WeakSet
 _start_thread = threading.Thread.start
 
 
+def name_thread(name: str) -> None:
+    """Set the name of the calling thread in /proc, by which its CPU time is attributed."""
+    with suppress(OSError), open("/proc/thread-self/comm", "w", encoding="utf-8") as file:
+        file.write(name)
+
+
 class ThreadGroup:
     """The threads of one stage. `name` is their name in /proc; `stderr` is a descriptor."""
 
@@ -30,8 +36,7 @@ class ThreadGroup:
     def enter(self) -> None:
         """Make the calling thread, and all that it starts, members."""
         _group.set(self)
-        with suppress(OSError), open("/proc/thread-self/comm", "w", encoding="utf-8") as file:
-            file.write(self.name)
+        name_thread(self.name)
 
     def start(self, thread: threading.Thread) -> None:
         """Start a thread in a copy of the caller's context."""

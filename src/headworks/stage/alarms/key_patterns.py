@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections import defaultdict
 from fnmatch import fnmatchcase
+from weakref import WeakValueDictionary
 
 from headworks.records.frames import Frame
 from headworks.stage.alarms.frame_subjects import subjects_of
@@ -48,6 +49,16 @@ class KeyPatterns:
             for pattern, members in indexes.items()
             if len(members) <= PART_FRACTION_MAX * len(batch)
         }
+
+
+_by_topic = WeakValueDictionary[str, KeyPatterns]()
+_by_topic_lock = threading.Lock()
+
+
+def patterns_of(topic_id: str) -> KeyPatterns:
+    """The instance that the rules of a topic share in this process."""
+    with _by_topic_lock:
+        return _by_topic.setdefault(topic_id, KeyPatterns())
 
 
 def _matching(patterns: set[str], key: bytes) -> tuple[str, ...]:

@@ -1,15 +1,14 @@
 """The delivery of an alert rule. It runs the rule's clock, and fires its timers once the rule has caught up.
 
-While the rule waits for records, the topic's feed lets it skip those that change no stored state. The position after
-such records, skipped or not, is deferred to a commit that the rules of the topic share.
+In a tick, the rule skips the frames that change no stored state, without a turn. The position after such records,
+skipped or not, is deferred for a few seconds. After a kill the rule reads them again, and again they change nothing.
 
-Read next: `alert_rule.py`, `topic_feed.py`, `shared_commits.py`.
+Read next: `alert_rule.py`, `shared_reports.py`, `stage/tick/`.
 """
 
 from __future__ import annotations
 
-import random
-import threading
+import dataclasses
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -19,7 +18,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Error, Refused
-from headworks.model.alarms.rules import Alarms
+from headworks.model.alarms.rules import Alarms, RuleProgress
 from headworks.model.stage.positions import Position
 from headworks.model.stage.record_counts import RecordCounts
 from headworks.records.frames import Frame
@@ -33,25 +32,27 @@ from headworks.stage.alarms.current_values import (
     fetch_rule_start,
     tail_of,
 )
+from headworks.stage.alarms.key_patterns import KeyPatterns, patterns_of
 from headworks.stage.alarms.rule_source import RuleSource
-from headworks.stage.alarms.shared_commits import Membership, RuleCommits, SharedCommits
-from headworks.stage.alarms.topic_feed import Screen
+from headworks.stage.alarms.shared_reports import shared_reports
+from headworks.stage.delivery import READ_S
 from headworks.stage.interface import Batch, Ends
 from headworks.stage.route import Route
 from headworks.stage.signals.device_time import arrival_ms_of
+from headworks.stage.tick.slots import next_slot
 from headworks.stage.transforms.state_store import Checkpoint
 from headworks.stage.transforms.stateful import StatefulDelivery
 from headworks.stage.transforms.transform import Result
 from headworks.streams.client.group_offsets import offsets_at
-from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.client.interface import START, KafkaClient, TopicPartition
 from headworks.streams.log.record_batch import Record
 from headworks.unit.calls import variable
 
 UNSETTLED_S_MAX = 15.0  # the wait for sources that restore their latest records
 SLOW_OFFSETS_MAX = 1000  # of each partition, which are searched for the recent records of slow clocks
 CHECK_S = 1.0
-WAIT_S_MIN = 0.05  # for records, when a check is due
-QUIET_S_MIN, QUIET_S_MAX = 4.0, 5.0  # the sleep of a rule without timers, in a cluster without shared commits
+EVIDENCE_STEP_S = 5.0  # between the signs of life of a rule without timers, each with a check of its topic
+IDLE_CHECK_INTERVALS = 10  # of the shared reports between its checks, which store the timestamps of its keys
 TIME_FRACTION = 0.05  # a rule with many keys is checked less often
 STEP_S_MAX = 5.0  # a longer step was a pause of the process, and probably of the senders too
 
@@ -75,51 +76,43 @@ class RuleDelivery(StatefulDelivery):
     shares_reports = True
 
     def __init__(self, name: str, ends: Ends, rule: AlertRule, route: Route) -> None:
-        self._shared = cast(RuleSource, ends.source)
+        self._topic_source = cast(RuleSource, ends.source)
         super().__init__(name, ends._replace(may_idle=False), rule, route=route, store=rule.store)
-        self._rule, self._ticked_at, self._check_at = rule, 0.0, 0.0
+        self._rule, self._ticked_at = rule, 0.0
+        self._check_at = self._idle_check_at = 0.0
         self._awaited: tuple[dict[int, int], float, float] | None = None  # the end offsets and clocks of one moment
         self._reports = AlarmReports(rule)
         self._alarms: Alarms | None = None
         self._has_read_backlog = False
-        self._commits = RuleCommits(variable("HEADWORKS_TOKEN"), self._publish_counts)
-        self._shared_commits: SharedCommits | None = None  # from the resumption until the rule closes its ends
-        self._can_defer = False
+        self._has_caught_up: bool | None = None  # at the check of this step, if it has one
+        self._token = variable("HEADWORKS_TOKEN")
+        self._deferred = dict[int, Position]()
+        self._deferred_counts = RecordCounts()
+        self._commit_at = inf  # of the deferred positions
         self._current: CurrentValues | None = None  # until the rule has caught up with them
         self._tail: TopicTail | None = None
+        self._patterns = KeyPatterns()
         self._settled_by = 0.0
 
     @property
     def alarms(self) -> Alarms | None:
         return self._alarms
 
-    def _publish_counts(self, counts: RecordCounts) -> None:
-        """Runs in the thread of any rule of the topic."""
-        self.counts = counts
-
-    def _run(self, stopping: threading.Event) -> None:
-        super()._run(stopping)
-        with suppress(Error):
-            self._commit_deferred()
-
-    def _open(self) -> None:
-        super()._open()
-        assert self._shared.feed is not None
-        membership = Membership(self._topic_target.advance_builder(), (self._shared.topic_id, len(self._positions)))
-        self._can_defer = membership.advance is not None and self._responder is None
-        self._shared_commits = self._shared.feed.commits
-        self._shared_commits.join(self._commits, membership)
+    def _finish(self, *, is_open: bool) -> None:
+        if self._deferred:
+            with suppress(Error):
+                self._commit([], {})
+        super()._finish(is_open=is_open)
 
     def _close(self, *, will_retry: bool = False) -> None:
-        if self._shared_commits is not None:
-            self._shared_commits.leave(self._commits)
-        self._shared_commits = None
-        self._can_defer = False
+        shared_reports.forget(self._token)
+        self._take_deferred()
         super()._close(will_retry=will_retry)
 
     def _resume(self, known: Mapping[int, Position]) -> None:
         super()._resume(known or self._skip_history())
         self._rule.restore()
+        self._patterns = patterns_of(self._topic_source.topic_id)
         with suppress(Error, OSError):  # a rule must work without the system process
             self._rule.begin_backlog(fetch_rule_start(with_devices=self._rule.is_starting))
         self._ticked_at, self._awaited = time.monotonic(), None
@@ -139,6 +132,8 @@ class RuleDelivery(StatefulDelivery):
         self._target.write([], positions)
         return positions
 
+    # --- waiting
+
     def _can_skip(self) -> bool:
         """Several partitions must be merged first, and a responder needs frequent steps."""
         return self._rule.can_skip and self._is_resumed and len(self._positions) == 1 and self._responder is None
@@ -150,116 +145,174 @@ class RuleDelivery(StatefulDelivery):
         is_reported = self._alarms is not None and self._alarms.is_idle and self._reports.is_settled
         return is_reported and not (self._store.has_changes or self._rule.has_subjects())
 
+    def _plan_wait(self) -> float:
+        self.is_idle = self._can_idle()
+        now = time.monotonic()
+        self._plan_due(now)
+        wait_s = max(0.0, self.due_at - now)
+        return wait_s if self._topic_source.is_interruptible and self._responder is None else min(wait_s, READ_S)
+
+    def _plan_due(self, now: float) -> None:
+        report_at = next_slot(now, shared_reports.interval_s if shared_reports.has_news else EVIDENCE_STEP_S)
+        self.due_at = min(self._idle_check_at if self.is_idle else self._check_at, self._commit_at, report_at)
+        self._busy_since = max(now, self.due_at)
+
     def _read_source(self, wait_s: float) -> list[Batch]:
-        if not self._can_skip():
-            return super()._read_source(wait_s)
-        if self.is_idle:
-            wait_s = self._sleep_s()
-            self._busy_since = time.monotonic() + wait_s
-            self._commits.evaluated_s = inf
-        else:
-            wait_s = max(WAIT_S_MIN, min(self._check_at - time.monotonic(), CHECK_S))
-        self._shared.screen = Screen(self._skip, self._must_wake, self._send_shared)
         try:
             return super()._read_source(wait_s)
         finally:
-            self._shared.screen = None
-            self._busy_since = time.monotonic()
             self._advance_clock()  # or the wait would count towards the `for` of a violation that ends it
-            self._note_activity()
 
-    def _sleep_s(self) -> float:
-        if self._can_defer and self._shared_commits is not None:
-            return self._shared_commits.sleep_s()
-        return random.uniform(QUIET_S_MIN, QUIET_S_MAX)
+    # --- turns in a tick
 
-    def _must_wake(self) -> bool:
-        return self._commits.is_recalled or self._route.stopping.is_set()
+    def _is_useful_in_tick(self) -> bool:
+        return self.can_share_commit or self._can_skip()
 
-    def _skip(self, batch: Frame, following: int) -> bool:
-        """Runs in the thread of any rule of the topic, while this one waits."""
-        if batch.has_redriven or (decoded := self._converted(batch)) is None:
+    def _next_turn_at(self) -> float:
+        self._plan_wait()
+        return self.due_at
+
+    def needs_turn(self) -> bool:
+        """Skip what can be skipped. A rule without timers needs no turn for its signs of life either."""
+        while self.has_input:
+            if not self._skip_frame():
+                return True
+        if (now := time.monotonic()) < self.due_at:
             return False
-        assert self._shared.feed is not None
-        if (counts := self._rule.skip(decoded, self._shared.feed.key_patterns)) is None:
+        if not self.is_idle or now >= min(self._idle_check_at, self._commit_at) or self._has_topic_changed():
+            return True
+        self._advance_clock()
+        shared_reports.send_due()
+        self._plan_due(now)
+        return False
+
+    def _has_topic_changed(self) -> bool:
+        topic_id, source = self._topic_source.topic_id, self._topic_source
+        if has_changed := source.open() != list(self._positions) or source.topic_id != topic_id:
+            self._measured_at = 0.0
+        return has_changed
+
+    def _skip_frame(self) -> bool:
+        """Pass the next frame if it changes no stored state."""
+        assert self.reader is not None
+        if not self._can_skip():
             return False
         ((partition, position),) = self._positions.items()
-        self._defer({partition: Position(following, position.note)}, counts)
+        if not (batches := self.reader.peek({partition: position.offset})):
+            return not self.has_input
+        frame = batches[0].records
+        if (frame and frame[0].offset < position.offset) or (counts := self._skip(frame)) is None:
+            return False
+        self._positions = {partition: Position(batches[0].following, position.note)}
+        self._defer(self._positions)
+        self._count(counts)
+        self.reader.peek({partition: batches[0].following})
         return True
 
-    def _defer(self, positions: Mapping[int, Position], counts: RecordCounts) -> None:
-        """The records count as written, because retention may delete them as soon as a shared commit has passed."""
-        self._commits.defer(positions, counts)
-        self._topic_target.written.update(positions)
+    def _skip(self, frame: Frame) -> RecordCounts | None:
+        if frame.has_redriven or (decoded := self._converted(frame)) is None:
+            return None
+        return self._rule.skip(decoded, self._patterns)
 
-    def _converted(self, batch: Frame) -> Frame | None:
+    # --- evaluating
+
+    def _converted(self, frame: Frame) -> Frame | None:
         """Only the first rule looks up the topic's schema."""
         decoder = self._decoder
-        decode = decoder and batch.once("decoder", lambda: decoder.for_batch(self._source.name, batch))
-        return batch.converted(decode) if decode else batch
+        decode = decoder and frame.once("decoder", lambda: decoder.for_batch(self._source.name, frame))
+        return frame.converted(decode) if decode else frame
 
     def _transformed(self, batch: Batch) -> Result:
-        feed = self._shared.feed if len(batch.records) >= BATCH_RECORDS_MIN else None
-        if feed is not None and (decoded := self._converted(feed.decoded(batch.records))):
+        if len(batch.records) >= BATCH_RECORDS_MIN and (decoded := self._converted(self._shared_frame(batch.records))):
             return self._apply_transform(batch.partition, decoded)
         return super()._transformed(batch)
 
+    def _shared_frame(self, records: list[Record]) -> Frame:
+        """The same object for all rules that have cut the same part from the fetched frames, as a merge does."""
+        if isinstance(records, Frame):
+            return records
+        frame = self._topic_source.once((id(records[0]), len(records)), lambda: Frame(records))
+        return frame if frame == records else Frame(records)
+
+    # --- committing
+
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
         has_effects = bool(records or self._store.has_changes or self._dead_lettered)
-        if self._can_defer and not (has_effects or self.progress.problem):
-            self._defer(positions, RecordCounts())
-        else:
+        if has_effects or self.progress.problem or self._responder is not None or not self._is_resumed:
             self._commit(records, positions)
+        else:
+            self._defer(positions)
+
+    def _defer(self, positions: Mapping[int, Position]) -> None:
+        """The records count as written, so that they are no backlog."""
+        if not self._deferred:
+            self._commit_at = next_slot(time.monotonic(), shared_reports.interval_s)
+            self.due_at = min(self.due_at, self._commit_at)
+        self._deferred |= positions
+        self._topic_target.written.update(positions)
+
+    def _take_deferred(self) -> tuple[dict[int, Position], RecordCounts]:
+        deferred = self._deferred, self._deferred_counts
+        self._deferred, self._deferred_counts = {}, RecordCounts()
+        self._commit_at = inf
+        return deferred
 
     def _commit(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
-        """Write in the rule's own transaction. It includes the deferred positions, since the checkpoint has them."""
-        deferred = self._commits.deferred
+        """The transaction includes the deferred positions, since the checkpoint has them."""
+        deferred, counts = self._take_deferred()
         try:
-            super()._write_output(records, {**deferred.positions, **positions} if deferred else positions)
+            super()._write_output(records, {**deferred, **positions})
         except Refused as error:  # not the fault of an input record
             raise Conflict(error.message, hint=error.hint) from error
-        if deferred is not None:
-            self._commits.confirm(deferred)
-
-    def _commit_deferred(self) -> None:
-        if self._commits.deferred is not None:
-            self._commit([], {})
+        self._count(counts)
 
     def _count(self, counts: RecordCounts) -> None:
-        self._commits.count(counts)
+        if self._deferred:
+            self._deferred_counts += counts
+        else:
+            super()._count(counts)
 
-    def _send_shared(self) -> None:
-        if self._shared_commits is not None:
-            self._shared_commits.send_due(self._topic_target.client)
+    def _add_counts(self, counts: RecordCounts) -> None:
+        """The shared report has them, so the stage's own need not wake."""
+        self.counts += counts
+        self.progress = dataclasses.replace(self.progress, delivered=self.counts.received - self.counts.dead)
+        shared_reports.note(RuleProgress(self._token, self.evaluated_s, self.counts))
+
+    # --- timers
 
     def _advance_clock(self) -> float:
         """Returns the monotonic time. A rule that has slept has no timers, which a pause of the process would fire."""
         now = time.monotonic()
         step_s = now - self._ticked_at
         self._rule.timers.now += step_s if self.is_idle else min(step_s, STEP_S_MAX)
-        self._ticked_at = self.evaluated_s = self._commits.evaluated_s = now
+        self._ticked_at = self.evaluated_s = now
+        shared_reports.note(RuleProgress(self._token, now, self.counts))
         return now
 
     def _write_due(self) -> None:
         super()._write_due()
-        if self._advance_clock() >= self._check_at:
+        self._has_caught_up = None
+        if (now := self._advance_clock()) >= (self._idle_check_at if self.is_idle else self._check_at):
             self._check_timers()
-        if self._commits.is_recalled:
-            self._commits.is_recalled = False
-            self._commit_deferred()
-            self._measured_at = 0.0
-        self._send_shared()
-        self._update_progress(delivered=self.counts.received - self.counts.dead)
+        if now >= self._commit_at:
+            self._commit([], {})
+
+    def _conclude(self, batches: Sequence[Batch]) -> None:
+        if self._has_caught_up:  # until then, older records may bring a retired key back
+            self._has_read_backlog = True
+            self._rule.end_backlog()
+            self._reports.confirm_retired()
+        if self._has_caught_up is not None:
+            self._publish_alarms()
+        shared_reports.send_due()
+        super()._conclude(batches)
 
     def _check_timers(self) -> None:
         timers, now = self._rule.timers, self._ticked_at
         if self._awaited is None:
             if self._rule.is_starting and self._current is None:
                 self._current = self._fetch_current()
-            offsets = self._topic_target.client.offsets(
-                [(self._source.name, number) for number in self._positions], END
-            )
-            self._awaited = {number: end for (_, number), end in offsets.items()}, timers.now, timers.heard_s
+            self._awaited = self._topic_source.ends(self._positions), timers.now, timers.heard_s
         ends, *clocks = self._awaited
         if has_caught_up := all(self._positions[number].offset >= end for number, end in ends.items()):
             self._awaited = None
@@ -272,14 +325,11 @@ class RuleDelivery(StatefulDelivery):
             began_at = time.thread_time()
         transitions += self._rule.retire(dict(sorted(self._reports.retiring.values())))
         transitions += self._rule.check_timers(*clocks if has_caught_up else (-inf, -inf))
-        self._check_at = now + max(CHECK_S, (time.thread_time() - began_at) / TIME_FRACTION)
+        self._check_at = max(next_slot(now, CHECK_S), now + (time.thread_time() - began_at) / TIME_FRACTION)
+        self._idle_check_at = next_slot(now, IDLE_CHECK_INTERVALS * shared_reports.interval_s)
         if self._store.has_changes:
             self._write_output(transitions, self._positions)
-        if has_caught_up:  # until then, older records may bring a retired key back
-            self._has_read_backlog = True
-            self._rule.end_backlog()
-            self._reports.confirm_retired()
-        self._publish_alarms()
+        self._has_caught_up = has_caught_up
 
     def _fetch_current(self) -> CurrentValues | None:
         """None if the next check should try again. Meanwhile, the rule judges new records."""
@@ -289,7 +339,7 @@ class RuleDelivery(StatefulDelivery):
             return None
         if not start.is_settled and time.monotonic() < self._settled_by:
             return None
-        self._tail = tail_of((self._source.name, self._shared.topic_id, start.origin))
+        self._tail = tail_of((self._source.name, self._topic_source.topic_id, start.origin))
         return current_values(start, self._tail, self._topic_target.client, self._source.name)
 
     def _publish_alarms(self) -> None:

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict, deque
-from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from typing import NamedTuple, Protocol, TypeVar
 
 from headworks.errors import Refused, Unavailable
 from headworks.streams.client.connection import CANCELLED
@@ -23,6 +23,7 @@ BATCH_RECORDS_MAX = 1000  # per partition and read; a stored batch is not split
 FULL_BYTES, FULL_RECORDS = 512 << 10, 500  # such a response may have been cut off by a limit of its client
 STALLED_S = 30.0
 SPANS_MAX = 256  # per partition; beyond that, the newest span grows
+_T = TypeVar("_T")
 
 
 class _Span(NamedTuple):
@@ -33,13 +34,24 @@ class _Span(NamedTuple):
     timestamp_ms: int
 
 
+class SharedFetch(Protocol):
+    """The fetch that the stages of a worker share; see `tick/reader.py`."""
+
+    def take(self, client: KafkaClient, offsets: Mapping[int, int], wait_s: float) -> Sequence[RecordBatch] | None:
+        """The next batch of each partition that has one; None if the caller must fetch by itself."""
+
+    def leave(self) -> None:
+        """Fetch nothing until the next `take`."""
+
+    def once(self, key: Hashable, compute: Callable[[], _T]) -> _T:
+        """A result that all stages need in the same round of a tick, such as the end of a topic."""
+
+
 class FetchBuffer:
     """Reads one topic. Offsets are given by partition."""
 
-    def __init__(self, client: KafkaClient, topic: str, records_max: int = 0) -> None:
-        self._client, self._topic = client, topic
-        self._records_max = max(records_max, BATCH_RECORDS_MAX)
-        self._was_full = False  # the last response
+    def __init__(self, client: KafkaClient, topic: str, shared: SharedFetch | None = None) -> None:
+        self._client, self._topic, self._shared = client, topic, shared
         self._batches = defaultdict[int, deque[RecordBatch]](deque)
         self._offsets: dict[int, int] = {}  # of the next read
         self._spans = defaultdict[int, deque[_Span]](deque)
@@ -49,6 +61,8 @@ class FetchBuffer:
         """Drop the buffered records. The timestamps stay, so retries during an outage of the target fetch nothing."""
         self._batches.clear()
         self._offsets.clear()
+        if self._shared is not None:
+            self._shared.leave()
 
     def read(self, offsets: Mapping[int, int], wait_s: float) -> dict[int, tuple[list[Record], int]]:
         """The next records of each partition that has advanced, and the offset after them."""
@@ -60,11 +74,6 @@ class FetchBuffer:
         self._peeked = False
         return {partition: self._take(partition) for partition in offsets if self._batches[partition]}
 
-    @property
-    def may_have_backlog(self) -> bool:
-        """Whether the last read has probably left records behind."""
-        return self._was_full or any(self._batches.values())
-
     def fetched_until(self, partition: int) -> int:
         """The offset after the records that were read or are buffered. Retention can no longer take those away."""
         batches = self._batches[partition]
@@ -75,7 +84,7 @@ class FetchBuffer:
         timestamps = self._timestamps(offsets)
         if not timestamps and not any(self._batches.values()):
             self._seek({number: max(offset, self._offsets.get(number, 0)) for number, offset in offsets.items()})
-            self._fetch(self._offsets, 0.0)
+            self._fetch(self._offsets, 0.0, is_shared=False)
             self._peeked, timestamps = True, self._timestamps(offsets)
         return min(timestamps, default=0)
 
@@ -101,14 +110,16 @@ class FetchBuffer:
                 self._batches[partition].clear()
                 self._offsets[partition] = offset
 
-    def _fetch(self, offsets: Mapping[int, int], wait_s: float) -> None:
-        request = {
-            (self._topic, partition): buffered[-1].following if (buffered := self._batches[partition]) else offset
+    def _fetch(self, offsets: Mapping[int, int], wait_s: float, *, is_shared: bool = True) -> None:
+        following = {
+            partition: buffered[-1].following if (buffered := self._batches[partition]) else offset
             for partition, offset in offsets.items()
         }
         try:
-            batches = list(self._client.fetch(request, int(wait_s * 1000)))
-            self._was_full = _is_full(batches)
+            batches = self._shared.take(self._client, following, wait_s) if self._shared and is_shared else None
+            if batches is None:
+                request = {(self._topic, partition): offset for partition, offset in following.items()}
+                batches = list(self._client.fetch(request, int(wait_s * 1000)))
             for batch in batches:
                 self._batches[batch.partition].append(batch)
         except Unavailable as error:
@@ -122,9 +133,12 @@ class FetchBuffer:
     def _take(self, partition: int) -> tuple[list[Record], int]:
         batches, spans, records = self._batches[partition], self._spans[partition], list[Record]()
         start = end = self._offsets[partition]
-        while batches and len(records) < self._records_max:
+        while batches and len(records) < BATCH_RECORDS_MAX:
             batch = batches.popleft()
-            records += batch.records
+            if records or batches:
+                records += batch.records
+            else:
+                records = batch.records  # it may be a frame that other stages share
             end = batch.following
         if records and records[0].offset < start:
             records = [record for record in records if record.offset >= start]
@@ -136,7 +150,8 @@ class FetchBuffer:
         return records, end
 
 
-def _is_full(batches: Sequence[RecordBatch]) -> bool:
+def is_full(batches: Sequence[RecordBatch]) -> bool:
+    """Whether a response has probably left records behind."""
     stored_bytes = sum(len(batch.data) for batch in batches if isinstance(batch, StoredBatch))
     records = [record for batch in batches if not isinstance(batch, StoredBatch) for record in batch.records]
     if len(records) >= FULL_RECORDS:

@@ -25,7 +25,8 @@ import os
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from dataclasses import dataclass, field
+from typing import NamedTuple, NoReturn
 
 from headworks.connector_api.registry import SOURCES
 from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
@@ -46,12 +47,13 @@ from headworks.streams.client.interface import (
     END,
     HIGH_WATERMARK,
     START,
+    Changelog,
     KafkaClient,
     Move,
     Transactions,
 )
 from headworks.streams.client.topic_lookup import id_of
-from headworks.streams.client.transactions import Advance, TransactionalProducer
+from headworks.streams.client.transactions import PreparedCommit, TransactionalProducer
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 from headworks.unit.topics import Topics
@@ -61,8 +63,6 @@ FAULTS = {  # error codes with which a cluster rejects individual records
     for code in (error_codes.MESSAGE_TOO_LARGE, error_codes.INVALID_RECORD, error_codes.INVALID_TIMESTAMP)
 }
 SCHEMA_HEADERS = ("hw-version", "hw-schema")
-Changelog = tuple[str, Sequence[Record]]  # a topic, and the records for it
-AdvanceBuilder = Callable[[Mapping[int, Position]], Advance]
 
 
 class Written(NamedTuple):
@@ -128,6 +128,22 @@ class Way(NamedTuple):
     origin: str = ""
 
 
+@dataclass
+class _Gathered:
+    """The writes of one turn in a tick, which form one transaction. `durable` are the positions before them."""
+
+    durable: dict[int, Position]
+    records: list[Record] = field(default_factory=list)
+    positions: dict[int, Position] = field(default_factory=dict)
+    state: Changelog | None = None
+
+    def add(self, records: Sequence[Record], positions: Mapping[int, Position], state: Changelog | None) -> None:
+        self.records += records
+        self.positions |= positions
+        if state is not None:
+            self.state = state if self.state is None else (state[0], [*self.state[1], *state[1]])
+
+
 class TopicTarget:
     """`Target` for a topic. `spec` is its declaration, if it is one of the platform's topics."""
 
@@ -140,6 +156,7 @@ class TopicTarget:
         self.written: dict[int, Position] = {}
         self._renewed_at = 0.0
         self._first: int | None = None  # this instance's first partition, if there are several instances
+        self._gathered: _Gathered | None = None
 
     @property
     def client(self) -> KafkaClient:
@@ -229,12 +246,37 @@ class TopicTarget:
         """`write` for a stage with one instance, which also appends to the changelog of its state."""
         self._write(self._writers[ALL], records, positions, state)
 
-    def advance_builder(self) -> AdvanceBuilder | None:
-        """Builds entries for shared commits, which the next `open` fences. None if the target cannot use them."""
+    @property
+    def can_share_commit(self) -> bool:
+        """Whether its writes can be gathered for a shared commit."""
         writer = self._writers.get(ALL)
-        if not (self._way.is_own and isinstance(writer, TransactionalProducer) and writer.has_shared_commit):
+        return isinstance(writer, TransactionalProducer) and writer.has_shared_commit and self._way.receipts is None
+
+    def gather(self) -> None:
+        """Only collect the following writes, although `written` has their positions, until `end_gathering`."""
+        self._gathered = _Gathered(dict(self.written))
+
+    def prepare_gathered(self) -> PreparedCommit | None:
+        """The transaction for a shared commit. None if nothing was written, or it was too large and is committed."""
+        gathered, writer = self._gathered, self._writers[ALL]
+        assert gathered is not None and isinstance(writer, TransactionalProducer)
+        if not (gathered.records or gathered.positions or gathered.state):
             return None
-        return lambda positions: writer.advance(self._move(positions))
+        try:
+            prepared = writer.prepare(
+                self._topic, self._checked(gathered.records), self._move(gathered.positions), gathered.state
+            )
+        except Error as error:
+            self.raise_translated(error)
+        if prepared is None:
+            self._commit(writer, gathered.records, gathered.positions, gathered.state)
+        return prepared
+
+    def end_gathering(self, *, is_committed: bool) -> None:
+        """Write directly again. Unless the gathered writes are committed, the target must be reopened."""
+        if self._gathered is not None and not is_committed:
+            self.written = self._gathered.durable
+        self._gathered = None
 
     def _move(self, positions: Mapping[int, Position]) -> Move:
         offsets = {(self._positions_in, number): position.offset for number, position in positions.items()}
@@ -252,31 +294,41 @@ class TopicTarget:
         positions: Mapping[int, Position],
         state: Changelog | None = None,
     ) -> None:
+        if self._gathered is None:
+            self._commit(writer, records, positions, state)
+        else:
+            self._gathered.add(records, positions, state)
+        self.written |= positions
+
+    def _commit(
+        self,
+        writer: Transactions,
+        records: Sequence[Record],
+        positions: Mapping[int, Position],
+        state: Changelog | None,
+    ) -> None:
         move = self._move(positions)
         try:
             signed = self._checked(records)
-            if state is not None:
-                writer.append(*state, 0)
             if signed and self._way.receipts is not None:
                 firsts = writer.append(self._topic, signed)
                 self._way.receipts.note(self._source, self.written, positions, Written(self._id, *min(firsts.items())))
                 writer.commit(move.group, move.places, metadata=move.metadata)
             else:
-                wait_s = writer.commit_records(self._topic, signed, move)
+                wait_s = writer.commit_records(self._topic, signed, move, state)
                 self.throttled_until = time.monotonic() + wait_s
-            self.written |= positions
         except Error as error:
             with suppress(Error):
                 writer.abort()
-            if (
-                isinstance(error, Refused)
-                and error.code.startswith(("kafka_", "librdkafka"))
-                and error.code not in FAULTS
-            ):
-                raise Unavailable(error.message, hint=error.hint) from error  # no record is at fault
-            if isinstance(error, Refused):
-                raise RefusedWrite(error.message, self._find_rejected) from error
-            raise
+            self.raise_translated(error)
+
+    def raise_translated(self, error: Exception) -> NoReturn:
+        """Raise the error of a commit as `Target.write` must."""
+        if not isinstance(error, Refused):
+            raise error
+        if error.code.startswith(("kafka_", "librdkafka")) and error.code not in FAULTS:
+            raise Unavailable(error.message, hint=error.hint) from error  # no record is at fault
+        raise RefusedWrite(error.message, self._find_rejected) from error
 
     def _find_rejected(self, groups: Sequence[Sequence[Record]], first: int = 0) -> dict[int, str]:
         """See `RefusedWrite`. Bisects with transactions that are always aborted."""

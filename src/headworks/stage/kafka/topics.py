@@ -11,19 +11,20 @@ to a chain.
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from typing import Any, TypeVar
 
 from headworks.connector_api.registry import ARCHIVE_KINDS
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.history.archive_groups import is_archived_already
 from headworks.model.stage.positions import Position, topic_id
 from headworks.model.stage.specs import Start
+from headworks.records.frames import Frame
 from headworks.stage.interface import Backlog, Batch, FormerSource
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain import Chain, Handover, stable_notes
 from headworks.stage.kafka.chain_state import Reader
-from headworks.stage.kafka.fetch_buffer import FetchBuffer
+from headworks.stage.kafka.fetch_buffer import FetchBuffer, SharedFetch
 from headworks.stage.kafka.notes import Noted, of_kind
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.route import Route
@@ -38,6 +39,7 @@ PARTITIONS_MAX = 1000  # of a topic that a stage reads
 RENEW_S = 3600.0  # interval for recommitting offsets, which Kafka expires after a week or a day
 WAIT_S_MIN = 0.02  # the read timeout just after records have arrived
 BEGINNING = -1  # a pseudo-offset: the oldest available record
+_T = TypeVar("_T")
 
 
 class OffsetPositions(Sequence[Position]):
@@ -66,6 +68,7 @@ class TopicSource:
         self._topic, self._group = topic, group
         self._handover = Handover(client, self._group, self._topic, chain)
         self.name = self._topic
+        self._shared: SharedFetch | None = None
         self._buffer = FetchBuffer(client, self._topic)
         self._has_begun = False
         self._id = ""
@@ -84,10 +87,19 @@ class TopicSource:
         """Whether the client fetches ahead, and discards that data if a `read` omits its partition."""
         return not isinstance(self._client, EmbeddedClient)
 
+    def share_fetches(self, shared: SharedFetch) -> None:
+        """Call this before `open`."""
+        self._shared = shared
+
+    def once(self, key: Hashable, compute: Callable[[], _T]) -> _T:
+        """See `SharedFetch`. The key need only be unique within the topic."""
+        return compute() if self._shared is None else self._shared.once((self._topic, key), compute)
+
     def open(self) -> list[int]:
-        topic_id, count = id_of(self._client, self._topic)
+        topic_id, count = self.once("id", lambda: id_of(self._client, self._topic))
         if topic_id != self._id:
-            self._id, self._buffer = topic_id, FetchBuffer(self._client, self._topic)
+            self._buffer.clear()
+            self._id, self._buffer = topic_id, FetchBuffer(self._client, self._topic, self._shared)
         if count > PARTITIONS_MAX:
             raise Refused(
                 f"cannot read {self._topic}: it has {count} partitions, but a stage supports at most {PARTITIONS_MAX}"
@@ -159,7 +171,8 @@ class TopicSource:
             self._lost_until[partition] = start
 
     def _offsets(self, numbers: Mapping[int, object], at: int) -> dict[int, int]:
-        offsets = self._client.offsets([(self._topic, number) for number in numbers], at)
+        partitions = [(self._topic, number) for number in numbers]
+        offsets = self.once((at, *numbers), lambda: self._client.offsets(partitions, at))
         return {number: offset for (_, number), offset in offsets.items()}
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
@@ -183,11 +196,8 @@ class TopicSource:
             self._read_at = time.monotonic()
         return fetched
 
-    def _has_redriven(self, records: list[Record]) -> bool:
-        return has_redriven(records)
-
     def _batch(self, partition: int, records: list[Record], following: int) -> Batch:
-        if self._has_redriven(records):
+        if records.has_redriven if isinstance(records, Frame) else has_redriven(records):
             if self._is_archive:
                 records = [record for record in records if not is_archived_already(record, self._topic, self._group)]
             records = [own for record in records if (own := for_group(record, self._topic, self._group))]
@@ -287,11 +297,17 @@ class FormerTopic(TopicSource):
         self._handover.pause(self._topic, {number: position.offset for number, position in places.items()}, self._id)
 
 
-def create_source(route: Route) -> TopicSource:
-    """The constructor of topic sources."""
+def source_client(route: Route) -> KafkaClient:
+    """A client whose wait for records ends when the stage stops, if its cluster allows that."""
     client = route.client(route.source)
     if isinstance(client, EmbeddedClient) and isinstance(route.stopping, PollableEvent):
         client.cancel = route.stopping
+    return client
+
+
+def create_source(route: Route) -> TopicSource:
+    """The constructor of topic sources."""
+    client = source_client(route)
     is_archive = route.target.kind in ARCHIVE_KINDS
     return TopicSource(
         client, route.source.name, route.source_group, route.chain, is_own=route.same_cluster, is_archive=is_archive

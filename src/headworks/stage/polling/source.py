@@ -83,6 +83,8 @@ class PolledSource(BackgroundSource):
             async with asyncio.TaskGroup() as tasks:
                 while True:
                     self.missed.skipped(schedule.advance() * len(self._states), schedule.every_s)
+                    if self.is_in_tick:
+                        schedule.approach_grid()
                     self._begin_round(tasks)
                     await asyncio.sleep(schedule.due_at - time.monotonic())
         finally:

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import threading
 from collections import deque
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 
 from headworks.native import event_loop
@@ -58,6 +58,16 @@ class BackgroundSource(LiveSource):
         self._buffer_bytes = 0
         self._losses: set[str] = set()  # causes that are not reported yet
         self._is_suspended = False
+        self._on_records: Callable[[], None] = lambda: None
+
+    def join_tick(self, wake: Callable[[], None]) -> None:
+        """Call `wake` whenever there are new records, because a tick does not wait in `receive`."""
+        self.is_in_tick = True
+        self._on_records = wake
+
+    @property
+    def has_unreceived(self) -> bool:
+        return bool(self._buffer)
 
     async def collect(self) -> None:
         """Call `emit` until cancelled."""
@@ -78,6 +88,7 @@ class BackgroundSource(LiveSource):
             else:
                 dropped = self._displace_with(records)
             self._changed.notify()
+        self._on_records()
         if dropped:
             self.lose(Cause.DROPPED_RECORDS, dropped, "the topic was unavailable or too slow")
 

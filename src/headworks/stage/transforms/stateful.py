@@ -26,7 +26,6 @@ from headworks.records.truncation import is_marker, marker_indexes
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Batch, Ends
 from headworks.stage.kafka.partition_merge import PartitionMerge
-from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
@@ -56,12 +55,12 @@ class StatefulDelivery(Delivery):
     def __init__(self, name: str, ends: Ends, transform: Transform, *, route: Route, store: StateStore) -> None:
         super().__init__(name, ends, transform)
         self._route, self._store, self._topic = route, store, f"{route.target_group}.state"
-        self._topic_target = cast(TopicTarget, ends.target)
         self._merge: PartitionMerge | None = None
         self._latest = latest_of(transform)
         self._lookahead: Lookahead | None = None
         if self._latest is not None:
             self.delay_s += self._latest.late_s
+            self.reads_ahead = True
 
     def _resume(self, known: Mapping[int, Position]) -> None:
         super()._resume(known)

@@ -32,7 +32,6 @@ from headworks.streams.broker.reader_positions import ReaderPositions
 from headworks.streams.broker.reader_retention import ReaderRetention
 from headworks.streams.broker.records import RecordHandler
 from headworks.streams.broker.server.event_loop import EventLoop
-from headworks.streams.broker.shared_commit import SharedCommitHandler
 from headworks.streams.broker.topics import NODE, TopicHandler
 from headworks.streams.broker.transaction_coordinator import TransactionCoordinator
 from headworks.streams.broker.user_permissions import response_for, topic_guard
@@ -76,7 +75,6 @@ class Broker:
             groups,
             transactions,
             transactions.one_phase,
-            SharedCommitHandler(loop, transactions.known, groups),
             self._logins,
             inspection,
             AdministrationHandler(log),

@@ -329,15 +329,6 @@ class GroupCoordinator:
             del self._pending_offsets[id(batch)]
             raise
 
-    def latest_written(self, group: str, topic: str, number: int) -> CommittedOffset | None:
-        """The offset that a group will have once all writes are durable. None if it has none, or a corrupt one."""
-        self.load()
-        key = group, topic, number
-        for batch in reversed(self._pending_offsets.values()):
-            if batch and batch[0].group == group and (matches := [item for item in batch if item[:3] == key]):
-                return matches[-1]
-        return None if key in self._damaged else self._positions.get(group, {}).get((topic, number))
-
     def apply_decided(self, positions: list[CommittedOffset]) -> Partition:
         """Apply one group's offsets at once, since recovery would replay them. Returns the partition written to."""
         self.load()

@@ -12,6 +12,8 @@ Markers and offsets take effect immediately, because recovery replays them from 
 transactional id must therefore repeat those not yet synced. They are *flushed* (synced, and dropped from the record)
 every ten seconds, and before acknowledging another offset of the group, which recovery would overwrite.
 
+A shared commit begins many of them in one turn of the event loop, so they share that sync.
+
 Read next: `transaction_coordinator.py` for ordinary transactions, `protocol/transactions.py` for the request,
 `commit_throttle.py` for the commit rate.
 """
@@ -28,7 +30,7 @@ from headworks.streams.broker.commit_throttle import CommitThrottle, FinishedCom
 from headworks.streams.broker.coordinator.transaction import PendingOffset, Transaction, TransactionState
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.origins import Origins
-from headworks.streams.broker.pending_request import PendingRequest, handles
+from headworks.streams.broker.pending_request import Connection, PendingRequest, handles
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.broker.transaction_log import TransactionLog
 from headworks.streams.log.consumer_offsets import CommittedOffset
@@ -38,23 +40,23 @@ from headworks.streams.log.partition import Partition
 from headworks.streams.log.producer_state import TRANSACTIONAL
 from headworks.streams.log.waiting_calls import countdown
 from headworks.streams.protocol.error_codes import code_of
-from headworks.streams.protocol.transactions import OnePhaseCommit
+from headworks.streams.protocol.transactions import OnePhaseCommit, SharedCommit
 
 FLUSH_MS = 10_000  # only consumers of `__consumer_offsets` wait for it
 RETRY_MS = 1000
 PartitionKey = tuple[str, int]
 Positions = dict[tuple[str, str, int], PendingOffset]
+Answer = Callable[[OnePhaseCommit.Response], None]
 
 
 class Commit(NamedTuple):
     """A commit in progress. `firsts` holds its first offset in each partition written so far."""
 
-    pending: PendingRequest
+    answer: Answer
     transaction: Transaction
     batches: dict[PartitionKey, tuple[Partition, ValidatedBatches]]
     positions: Positions
     firsts: dict[PartitionKey, int]
-    began_ms: int
 
 
 class Unflushed:
@@ -112,42 +114,67 @@ class OnePhaseCommits:
     # --- before the decision ----------------------------------------------------------------------------------------
 
     @handles(OnePhaseCommit)
-    def one_phase_commit(self, pending: PendingRequest) -> OnePhaseCommit.Response | None:
-        request: OnePhaseCommit.Request = pending.request
+    def one_phase_commit(self, pending: PendingRequest) -> None:
+        began_ms = self._loop.now_ms()
+
+        def answer(response: OnePhaseCommit.Response) -> None:
+            if not response.error:
+                response.throttle_ms = self._throttle_ms(pending.request, began_ms)
+            pending.answer(response)
+
+        self._begin(pending.request, pending.connection, answer)
+
+    @handles(SharedCommit)
+    def shared_commit(self, pending: PendingRequest) -> None:
+        """A tick has one request in progress at a time, so it needs no throttle."""
+        commits = pending.request.commits
+        results = [OnePhaseCommit.Response() for _ in commits]
+
+        def answer(index: int, response: OnePhaseCommit.Response) -> None:
+            results[index] = response
+            done()
+
+        done = countdown(len(commits), lambda: pending.answer(SharedCommit.Response(results=results)))
+        for index, request in enumerate(commits):
+            self._begin(request, pending.connection, partial(answer, index))
+
+    def _begin(self, request: OnePhaseCommit.Request, connection: Connection, answer: Answer) -> None:
         transaction = self._stored.known.get(request.transaction) or Transaction(request.transaction)
         errors = (self._groups.check(offset.topic, offset.number, offset.metadata) for offset in request.offsets)
         if error := transaction.may_commit(request.producer_id, request.producer_epoch) or max(errors, default=0):
-            return OnePhaseCommit.Response(error=error)
+            answer(OnePhaseCommit.Response(error=error))
+            return
         positions = {
             (request.group, offset.topic, offset.number): PendingOffset(offset.offset, offset.metadata)
             for offset in request.offsets
         }
         stage = transaction.stage
         try:
-            commit = Commit(pending, transaction, self._validated(pending), positions, {}, self._loop.now_ms())
+            commit = Commit(answer, transaction, self._validated(request, connection), positions, {})
             transaction.stage, transaction.is_committing = TransactionState.EMPTY, True
             if stage is not TransactionState.EMPTY:  # after a crash, the stored state would commit our records
                 self._stored.write(transaction, lambda: self._append(commit))
-                return None
+                return
         except Error as failure:
             transaction.stage, transaction.is_committing = stage, False
-            return OnePhaseCommit.Response(error=code_of(failure), message=str(failure))
+            answer(OnePhaseCommit.Response(error=code_of(failure), message=str(failure)))
+            return
         self._append(commit)
-        return None
 
-    def _validated(self, pending: PendingRequest) -> dict[PartitionKey, tuple[Partition, ValidatedBatches]]:
-        request: OnePhaseCommit.Request = pending.request
+    def _validated(
+        self, request: OnePhaseCommit.Request, connection: Connection
+    ) -> dict[PartitionKey, tuple[Partition, ValidatedBatches]]:
         validated, now_ms = dict[PartitionKey, tuple[Partition, ValidatedBatches]](), self._loop.wall_ms()
         for batch in request.batches:
-            partition = self._log.partition(request.topic, batch.number)
+            topic = batch.topic or request.topic
+            partition = self._log.partition(topic, batch.number)
             batches = partition.validate(batch.records, now_ms=now_ms)
             assert isinstance(partition, Partition)  # other types fail validation
             header = batches.headers[0]
             is_ours = (header.producer_id, header.producer_epoch) == (request.producer_id, request.producer_epoch)
-            if not is_ours or not header.attributes & TRANSACTIONAL or (request.topic, batch.number) in validated:
+            if not is_ours or not header.attributes & TRANSACTIONAL or (topic, batch.number) in validated:
                 raise Refused("cannot accept a batch that does not belong to the transaction", code="invalid_record")
-            stamped = self._origins.stamped(pending.connection, request.topic, batches)
-            validated[request.topic, batch.number] = partition, stamped
+            validated[topic, batch.number] = partition, self._origins.stamped(connection, topic, batches)
         return validated
 
     def _append(self, commit: Commit) -> None:
@@ -186,7 +213,7 @@ class OnePhaseCommits:
                 partition, now_ms = commit.batches[key][0], self._loop.wall_ms()
                 partition.end_transaction(transaction.producer_id, transaction.epoch, commit=False, now_ms=now_ms)
         transaction.is_committing = False
-        commit.pending.answer(OnePhaseCommit.Response(error=code_of(error), message=str(error)))
+        commit.answer(OnePhaseCommit.Response(error=code_of(error), message=str(error)))
 
     def _decide(self, commit: Commit, after: Sequence[Partition] = ()) -> None:
         """`after`: the partitions whose records are not durable yet."""
@@ -194,7 +221,7 @@ class OnePhaseCommits:
         before = transaction.firsts, transaction.moved
         transaction.firsts = self._unsynced(transaction) | commit.firsts
         transaction.moved, transaction.changed_ms = transaction.moved | commit.positions, self._loop.wall_ms()
-        respond = partial(self._respond, commit)
+        respond = partial(commit.answer, OnePhaseCommit.Response())
         durable = countdown(
             1 + len(after), lambda: self._complete(transaction, commit.firsts, commit.positions, respond)
         )
@@ -251,10 +278,9 @@ class OnePhaseCommits:
         for partition in marked.values():
             partition.when(partition.end, visible)
 
-    def _respond(self, commit: Commit) -> None:
-        finished = FinishedCommit(commit.pending.request.topic, commit.began_ms, self._loop.now_ms())
-        wait_ms = self._throttle.throttle_ms(commit.transaction.name, finished, [key[1] for key in commit.positions])
-        commit.pending.answer(OnePhaseCommit.Response(throttle_ms=wait_ms))
+    def _throttle_ms(self, request: OnePhaseCommit.Request, began_ms: int) -> int:
+        finished = FinishedCommit(request.topic, began_ms, self._loop.now_ms())
+        return self._throttle.throttle_ms(request.transaction, finished, [item.topic for item in request.offsets])
 
     def _mark(self, transaction: Transaction, key: PartitionKey) -> Partition | None:
         """Write the commit marker if it is missing. Returns None if the topic was deleted."""

@@ -133,6 +133,8 @@ def response_for(user: BrokerUser, pending: PendingRequest, method: Method) -> A
     if api is Metadata:
         may_write = user.is_edge and all(topic.name in user.write for topic in request.topics or ())
         request.may_create = request.may_create and (may_write or isinstance(user, Guest))
+    elif api is InitProducerId:
+        request.shared_commit = False
     elif api in BATCH_APIS:
         return _handle_permitted(user, pending, method)
     response = method(pending)
@@ -153,7 +155,8 @@ def _error(user: BrokerUser, pending: PendingRequest) -> int:
             return error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         if request.offsets and not user.may_use_group(request.group):
             return error_codes.GROUP_AUTHORIZATION_FAILED
-        return error_codes.TOPIC_AUTHORIZATION_FAILED if request.batches and request.topic not in user.write else 0
+        may_write = all((batch.topic or request.topic) in user.write for batch in request.batches)
+        return 0 if may_write else error_codes.TOPIC_AUTHORIZATION_FAILED
     if api in CLUSTER_APIS and not (isinstance(user, Guest) and api in GUEST_APIS):
         return error_codes.CLUSTER_AUTHORIZATION_FAILED
     if api in TRANSACTION_APIS and request.transaction is not None and not user.may_use_group(request.transaction):

@@ -35,6 +35,7 @@ class BrokerConnection:
 
     is_closed = False
     cancel: HasFileno | None = None
+    long_poll_s = LONG_POLL_S
 
     def __init__(self, address: tuple[str, int]) -> None:
         self.address = address
@@ -57,7 +58,7 @@ class BrokerConnection:
         if error:
             raise self._unavailable(f"API version negotiation failed (error {error})")
         advertised = {key: (first, last) for key, first, last in _RANGE.iter_unpack(response[10 : 10 + 6 * count])}
-        return advertised | {OnePhaseCommit.key: (0, 0), SharedCommit.key: (0, 0)}  # InitProducerId reports support
+        return advertised | {OnePhaseCommit.key: (0, 0), SharedCommit.key: (1, 1)}  # InitProducerId reports support
 
     def version_of(self, kind: type[Api], *, for_several: bool = False) -> int:
         """The newest version that both sides support. `for_several` allows versions that batch several groups."""
@@ -90,7 +91,7 @@ class BrokerConnection:
         try:
             self._socket.settimeout(RESPONSE_TIMEOUT_S + wait_s)
             self._socket.sendall(b"".join([part for frame in frames for part in (_SIZE.pack(len(frame)), frame)]))
-            if wait_s > LONG_POLL_S:
+            if wait_s > self.long_poll_s:
                 self._await_response(wait_s)
             return [self._read_response() for _ in frames]
         except OSError as error:

@@ -15,7 +15,7 @@ from typing import Any, Self, TypeVar
 
 from headworks.errors import Refused, Unavailable
 from headworks.native.polling import HasFileno
-from headworks.streams.client.connection import BrokerConnection
+from headworks.streams.client.connection import LONG_POLL_S, BrokerConnection
 from headworks.streams.client.errors import check
 from headworks.streams.client.interface import RETRY_TIMEOUT_S
 from headworks.streams.client.retry import persist
@@ -45,6 +45,7 @@ class Cluster:
     on_wait: Callable[[Unavailable], object] | None = None
     is_single_broker = True
     cancel: HasFileno | None = None  # see `BrokerConnection`
+    long_poll_s = LONG_POLL_S
 
     def __init__(self, address: str, patience_s: float = RETRY_TIMEOUT_S, home: Path | None = None) -> None:
         self._address, self.patience_s, self.home = address, patience_s, home
@@ -81,6 +82,7 @@ class Cluster:
         if self._connection is None or self._connection.is_closed:
             self._connection = self._connect()
             self._connection.cancel = self.cancel
+            self._connection.long_poll_s = self.long_poll_s
         return self._connection
 
     def ask(self, kind: type[Api], request: Any, wait_s: float = 0.0) -> Any:

@@ -100,10 +100,15 @@ class Move(NamedTuple):
     metadata: Mapping[TopicPartition, str]
 
 
+Changelog = tuple[str, Sequence[Record]]  # another topic, and the records for its first partition
+
+
 class Transactions(RecordProducer, Protocol):
     """A transactional producer: records become visible on `commit`. After a failed append, the caller must abort."""
 
-    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> float:
+    def commit_records(
+        self, topic: str, records: Sequence[Record], move: Move, state: Changelog | None = None
+    ) -> float:
         """Run a whole transaction, `append` and `commit`, in one request if the broker supports that.
 
         Returns the seconds that the broker asks a producer without a backlog to wait. After an error this producer is

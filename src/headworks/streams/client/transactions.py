@@ -12,13 +12,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
-from headworks.errors import Conflict, Unavailable
+from headworks.errors import Conflict, Error, Unavailable
 from headworks.streams.client.embedded_cluster import Cluster
 from headworks.streams.client.errors import check
 from headworks.streams.client.groups import NO_MEMBER, MemberIdentity, nul_terminated
-from headworks.streams.client.interface import KafkaClient, Move, TopicPartition
+from headworks.streams.client.interface import Changelog, KafkaClient, Move, TopicPartition
 from headworks.streams.client.records import BATCHES_MAX, Producer
 from headworks.streams.log.producer_state import TRANSACTIONAL
 from headworks.streams.log.record_batch import PackedRecords, Record
@@ -35,7 +35,15 @@ from headworks.streams.protocol.transactions import (
 )
 
 TIMEOUT_MS = 60_000
-Advance = SharedCommit.Request.Advance
+_BatchesByTopic = Mapping[str, Mapping[int, Sequence[PackedRecords]]]
+
+
+class PreparedCommit(NamedTuple):
+    """A transaction that fits into one request. `batches` are those of the request, before they were sealed."""
+
+    producer: TransactionalProducer
+    request: OnePhaseCommit.Request
+    batches: Mapping[TopicPartition, PackedRecords]
 
 
 class TransactionalProducer(Producer):
@@ -81,48 +89,56 @@ class TransactionalProducer(Producer):
             raise Unavailable(f"cannot continue as {self._id}: the outcome of its last transaction is unknown")
         return {"transaction": self._id, "producer_id": self._producer[0], "producer_epoch": self._producer[1]}
 
-    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> float:
+    def commit_records(
+        self, topic: str, records: Sequence[Record], move: Move, state: Changelog | None = None
+    ) -> float:
         """Commit in one phase if everything fits into one request, otherwise as an ordinary transaction."""
-        batches = self._batches(topic, records, None) if records else {}
-        is_small = len(batches) <= BATCHES_MAX and all(len(packed) == 1 for packed in batches.values())
-        if self._has_one_phase and is_small and not self._is_begun:
-            return self._commit_at_once(topic, {number: packed[0] for number, packed in batches.items()}, move)
-        if batches:
-            self._append_batches(topic, batches)
+        batches = self._all_batches(topic, records, state)
+        if (prepared := self._prepared(topic, batches, move)) is not None:
+            response: OnePhaseCommit.Response = self._request(OnePhaseCommit, prepared.request)
+            self.confirm(prepared, response)
+            return response.throttle_ms / 1000
+        for name, by_partition in batches.items():
+            self._append_batches(name, by_partition)
         self.commit(move.group, move.places, metadata=move.metadata)
         return 0.0
 
-    def _commit_at_once(self, topic: str, batches: Mapping[int, PackedRecords], move: Move) -> float:
-        kind, sealed = OnePhaseCommit.Request, self._sealed(topic, batches, TRANSACTIONAL)
+    def prepare(
+        self, topic: str, records: Sequence[Record], move: Move, state: Changelog | None = None
+    ) -> PreparedCommit | None:
+        """A transaction for `commit_shared`, unless it is too large. The producer is unusable until `confirm`."""
+        return self._prepared(topic, self._all_batches(topic, records, state), move)
+
+    def confirm(self, prepared: PreparedCommit, response: OnePhaseCommit.Response) -> None:
+        """Raises the error of the response."""
+        request = prepared.request
+        action = f"write to {request.topic}" if request.batches else f"commit the offsets of group {request.group}"
+        check(response.error, action, response.message)
+        self._has_failed = False
+        for partition, batch in prepared.batches.items():
+            self._count_written(partition, batch)
+
+    def _all_batches(self, topic: str, records: Sequence[Record], state: Changelog | None) -> _BatchesByTopic:
+        batches = {state[0]: self._batches(*state, 0)} if state is not None else {}
+        return batches | ({topic: self._batches(topic, records, None)} if records else {})
+
+    def _prepared(self, topic: str, batches: _BatchesByTopic, move: Move) -> PreparedCommit | None:
+        parts = {(name, number): packed for name, shares in batches.items() for number, packed in shares.items()}
+        is_small = len(parts) <= BATCHES_MAX and all(len(packed) == 1 for packed in parts.values())
+        is_supported = self._has_one_phase if batches.keys() <= {topic} else self.has_shared_commit
+        if self._is_begun or not (is_small and is_supported):
+            return None
+        kind, single = OnePhaseCommit.Request, {partition: packed[0] for partition, packed in parts.items()}
+        sealed = [
+            kind.Batch(number=number, records=data, topic="" if name == topic else name)
+            for (name, number), packed in single.items()
+            for data in self._sealed(name, {number: packed}, TRANSACTIONAL).values()
+        ]
         request = kind(
-            **self._producer_fields(),
-            topic=topic,
-            batches=[kind.Batch(number=number, records=data) for number, data in sealed.items()],
-            group=move.group,
-            offsets=_offsets_of(move),
+            **self._producer_fields(), topic=topic, batches=sealed, group=move.group, offsets=_offsets_of(move)
         )
         self._has_failed = True
-        response: OnePhaseCommit.Response = self._request(OnePhaseCommit, request)
-        check(
-            response.error,
-            f"write to {topic}" if batches else f"commit the offsets of group {move.group}",
-            response.message,
-        )
-        self._has_failed = False
-        for number, batch in batches.items():
-            self._count_written((topic, number), batch)
-        return response.throttle_ms / 1000
-
-    def advance(self, move: Move) -> Advance:
-        """This producer's entry for `commit_shared`. Any thread may call this."""
-        producer_id, epoch = self._producer
-        return Advance(
-            transaction=self._id,
-            producer_id=producer_id,
-            producer_epoch=epoch,
-            group=move.group,
-            offsets=_offsets_of(move),
-        )
+        return PreparedCommit(self, request, single)
 
     def _append_batches(self, topic: str, batches: Mapping[int, Sequence[PackedRecords]]) -> dict[int, int]:
         self._cluster.persist(lambda: self._add(topic, batches))
@@ -200,12 +216,23 @@ class TransactionalProducer(Producer):
         self._open, self._is_begun = set(), False
 
 
-def commit_shared(client: KafkaClient, advances: Sequence[Advance]) -> list[bool]:
-    """Advance the groups of several producers of the embedded broker in one request. Returns which were committed."""
+def commit_shared(client: KafkaClient, commits: Sequence[PreparedCommit]) -> list[Error | None]:
+    """Commit the transactions of several producers of the embedded broker in one request.
+
+    Returns the error of each. If this raises, every outcome is unknown.
+    """
     assert isinstance(client, Cluster)
-    response: SharedCommit.Response = client.ask(SharedCommit, SharedCommit.Request(advances=list(advances)))
-    check(response.error, "commit the offsets of several groups")
-    return [not result.error for result in response.results]
+    request = SharedCommit.Request(commits=[commit.request for commit in commits])
+    response: SharedCommit.Response = client.ask(SharedCommit, request)
+    check(response.error, "commit several transactions")
+    errors = list[Error | None]()
+    for commit, result in zip(commits, response.results, strict=True):
+        try:
+            commit.producer.confirm(commit, result)
+            errors.append(None)
+        except Error as error:
+            errors.append(error)
+    return errors
 
 
 def _offsets_of(move: Move) -> list[OnePhaseCommit.Request.Offset]:

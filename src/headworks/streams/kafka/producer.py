@@ -15,7 +15,7 @@ from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from confluent_kafka import TopicPartition as KafkaPartition
 
 from headworks.errors import Conflict, Error, Unavailable
-from headworks.streams.client.interface import AUTOMATIC_CODEC, Move, TopicPartition
+from headworks.streams.client.interface import AUTOMATIC_CODEC, Changelog, Move, TopicPartition
 from headworks.streams.client.retry import SILENT_S
 from headworks.streams.kafka.errors import Reports, translate_error
 from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, OurProducer, close, make, returns
@@ -179,7 +179,11 @@ class ClusterTransactions(ClusterProducer):
             start, self._portion_bytes = end, max(PORTION_BYTES_MIN, round(allowed * growth))
         return firsts
 
-    def commit_records(self, topic: str, records: Sequence[Record], move: Move) -> float:
+    def commit_records(
+        self, topic: str, records: Sequence[Record], move: Move, state: Changelog | None = None
+    ) -> float:
+        if state is not None:
+            self.append(*state, 0)
         if records:
             self.append(topic, records)
         self.commit(move.group, move.places, metadata=move.metadata)

@@ -17,6 +17,7 @@ class InitProducerId(Api, key=22, versions=(0, 4), flexible=2):
     sequence numbers uncertain (KIP-360).
 
     `one_phase` and `shared_commit` negotiate the extensions `OnePhaseCommit` and `SharedCommit`. Kafka skips them.
+    The tag 10001 is reserved: up to Headworks 0.5.0, it negotiated version 0 of `SharedCommit`.
     """
 
     class Request(Message):
@@ -25,7 +26,7 @@ class InitProducerId(Api, key=22, versions=(0, 4), flexible=2):
         producer_id: int = int64(since=3, default=-1)
         producer_epoch: int = int16(since=3, default=-1)
         one_phase: bool = boolean(since=2, default=False, tag=10000)
-        shared_commit: bool = boolean(since=2, default=False, tag=10001)
+        shared_commit: bool = boolean(since=2, default=False, tag=10002)
 
     class Response(Message):
         throttle_ms: int = int32(default=0)
@@ -33,7 +34,7 @@ class InitProducerId(Api, key=22, versions=(0, 4), flexible=2):
         producer_id: int = int64(default=-1)
         producer_epoch: int = int16(default=-1)
         one_phase: bool = boolean(since=2, default=False, tag=10000)
-        shared_commit: bool = boolean(since=2, default=False, tag=10001)
+        shared_commit: bool = boolean(since=2, default=False, tag=10002)
 
 
 class AddPartitionsToTxn(Api, key=24, versions=(0, 3), flexible=3):
@@ -117,7 +118,7 @@ class EndTxn(Api, key=26, versions=(0, 3), flexible=3):
 
 
 class OnePhaseCommit(Api, key=30000, versions=(0, 0), flexible=0):
-    """A Headworks extension: a whole transaction, with at most one batch per partition of one topic, and group offsets.
+    """A Headworks extension: a whole transaction, with at most one batch per partition, and group offsets.
 
     It is never retried. After an error or a lost response, the producer requests a new epoch, and the group's offsets
     show whether the transaction committed.
@@ -127,6 +128,7 @@ class OnePhaseCommit(Api, key=30000, versions=(0, 0), flexible=0):
         class Batch(Message):
             number: int = int32()
             records: bytes = raw()
+            topic: str = text(default="", tag=0)  # instead of the request's; only if the broker has `SharedCommit`
 
         class Offset(Message):
             topic: str = text()
@@ -148,26 +150,15 @@ class OnePhaseCommit(Api, key=30000, versions=(0, 0), flexible=0):
         throttle_ms: int = int32(default=0, tag=0)  # how long a producer without a backlog should wait
 
 
-class SharedCommit(Api, key=30001, versions=(0, 0), flexible=0):
-    """A Headworks extension: transactional producers advance the existing offsets of their groups, without records.
+class SharedCommit(Api, key=30001, versions=(1, 1), flexible=0):
+    """A Headworks extension: the one-phase commits of several producers, which wait for the disk together.
 
-    Each entry succeeds or fails by itself. It fails if its producer is fenced or has an open transaction, or if it
-    would move an offset back or change its metadata.
+    Each succeeds or fails by itself.
     """
 
     class Request(Message):
-        class Advance(Message):
-            transaction: str = text()
-            producer_id: int = int64()
-            producer_epoch: int = int16()
-            group: str = text()
-            offsets: list[OnePhaseCommit.Request.Offset] = many(OnePhaseCommit.Request.Offset)
-
-        advances: list[Advance] = many(Advance)
+        commits: list[OnePhaseCommit.Request] = many(OnePhaseCommit.Request)
 
     class Response(Message):
-        class Result(Message):
-            error: int = int16(default=0)
-
         error: int = int16(default=0)
-        results: list[Result] = many(Result)
+        results: list[OnePhaseCommit.Response] = many(OnePhaseCommit.Response)

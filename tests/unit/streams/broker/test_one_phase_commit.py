@@ -17,6 +17,7 @@ from headworks.streams.broker import maintenance, one_phase_commit, transaction_
 from headworks.streams.broker.coordinator.transaction import Transaction, TransactionState
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, Move, Transactions
+from headworks.streams.client.transactions import commit_shared
 from headworks.streams.log import redo_log
 from headworks.streams.log.committed_reader import CommittedReader
 from headworks.streams.log.partition import Partition
@@ -108,7 +109,9 @@ class Moment(NamedTuple):
     ends: dict[str, int]
 
 
-def moments_of_all_steps(home: Path, monkeypatch: pytest.MonkeyPatch) -> list[Moment]:
+def moments_of_all_steps(
+    home: Path, monkeypatch: pytest.MonkeyPatch, take: Callable[..., None] = take, steps: int = len(STEPS)
+) -> list[Moment]:
     moments, ends, confirmed = list[Moment](), dict[str, int](), 0
 
     def noted(method: Callable[..., object]) -> Callable[..., object]:
@@ -130,7 +133,7 @@ def moments_of_all_steps(home: Path, monkeypatch: pytest.MonkeyPatch) -> list[Mo
             patch.setattr(Partition, "is_calm", True)
             patch.setattr(ActiveSegment, "extend", noted(ActiveSegment.extend))
             patch.setattr(Partition, "_advance_watermarks", noted(Partition._advance_watermarks))
-            for step in range(len(STEPS)):
+            for step in range(steps):
                 take(writer, step)
                 confirmed += 1
     return moments
@@ -153,6 +156,34 @@ def test_a_power_failure_at_any_moment_loses_and_repeats_nothing(home: Path, mon
                 for step in range(done, len(STEPS)):
                     take(writer, step, is_ordinary=cut % 2 == 1)
                 assert seen(client) == after(len(STEPS)), copy
+
+
+def test_a_power_failure_during_a_shared_commit_splits_no_transaction(
+    home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    neighbours = list[Transactions]()
+
+    def take_together(writer: Transactions, step: int) -> None:
+        """The neighbour writes its step to two topics, one of which it shares with the writer."""
+        client, own, other = writer._cluster, Record(KEYS[0], b"%d" % step), Record(KEYS[1], b"%d" % step)
+        neighbours[:] = neighbours or [client.transactions("u")]
+        commits = [
+            writer.prepare("out", [own], Move("g", {SOURCE: step + 1}, {})),
+            neighbours[0].prepare("out", [other], Move("h", {SOURCE: step + 1}, {}), ("in", [other])),
+        ]
+        assert commit_shared(client, commits) == [None, None]
+
+    chance = random.Random(FIRST_SEED)
+    for number, moment in enumerate(moments_of_all_steps(home, monkeypatch, take_together, 2)):
+        for cut, loses in enumerate([lambda _: True, *[lambda _: chance.random() < 0.5] * (CUTS - 1)]):
+            copy = cut_power(moment.folder, home.parent / f"cut{number}-{cut}", loses)
+            with Inside(copy) as inside, inside.cluster(5.0) as client:
+                client.transactions("t")
+                client.transactions("u")
+                done = [next((at.offset for at in client.committed(group).values()), 0) for group in "gh"]
+                state = [int(record.value) for batch in client.fetch({SOURCE: 0}) for record in batch.records]
+                assert min(done) >= moment.confirmed, copy
+                assert [*seen(client), state] == [list(range(steps)) for steps in (*done, done[1])], copy
 
 
 @pytest.mark.parametrize("home", ["redo log"], indirect=True)

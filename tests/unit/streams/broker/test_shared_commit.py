@@ -1,4 +1,4 @@
-"""A shared commit advances many groups with one sync, and never undoes what a later request has committed."""
+"""A shared commit makes many transactions durable with one sync, and each succeeds or fails by itself."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from headworks.errors import Unavailable
 from headworks.streams.access import BrokerUser, Guest
 from headworks.streams.broker.user_permissions import response_for
 from headworks.streams.client.interface import Move
@@ -14,7 +15,7 @@ from headworks.streams.client.transactions import commit_shared
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.segment import ActiveSegment
 from headworks.streams.protocol import error_codes
-from headworks.streams.protocol.transactions import SharedCommit
+from headworks.streams.protocol.transactions import InitProducerId, OnePhaseCommit, SharedCommit
 from support.inside import Inside
 
 SOURCE, GROUPS = ("in", 0), ("a", "b", "c")
@@ -31,7 +32,8 @@ def offsets(client):
 @pytest.fixture
 def client(tmp_path):
     with Inside(tmp_path) as inside, inside.cluster(0.0) as client:
-        client.create_topic("in", 2, {})
+        for topic in ("in", "out", "state"):
+            client.create_topic(topic, 2, {})
         yield client
 
 
@@ -45,55 +47,44 @@ def writers(client):
 
 
 def advance_all(client, writers, offset):
-    return commit_shared(client, [writer.advance(move(group, offset)) for group, writer in writers.items()])
+    """Each producer writes its name to two topics. Returns whether each has committed."""
+    commits = [
+        writer.prepare("out", [record], move(group, offset), ("state", [record]))
+        for group, writer in writers.items()
+        for record in [Record(b"0", group.encode())]
+    ]
+    return [error is None for error in commit_shared(client, commits)]
 
 
-def test_all_groups_advance_durably_with_one_sync(client, writers, monkeypatch):
+def stored(client):
+    topics = [client.fetch({(topic, 0): 0, (topic, 1): 0}) for topic in ("out", "state")]
+    return [b"".join(record.value for batch in batches for record in batch.records) for batches in topics]
+
+
+def test_all_transactions_are_durable_after_one_sync(client, writers, monkeypatch):
     assert advance_all(client, writers, 6) == [True] * 3
     syncs = []
     for name in ("fsync", "fdatasync"):
         monkeypatch.setattr(os, name, syncs.append)
     assert advance_all(client, writers, 7) == [True] * 3
-    assert (offsets(client), len(syncs)) == ([7, 7, 7], 1)
+    assert (offsets(client), stored(client), len(syncs)) == ([7, 7, 7], [b"abcabc"] * 2, 1)
 
 
-def test_a_restart_does_not_replay_an_earlier_transaction_over_it(tmp_path):
-    with Inside(tmp_path) as inside, inside.cluster(0.0) as client:
-        client.create_topic("in", 1, {})
-        (writer := client.transactions("a")).commit_records("in", [], move("a", 5))
-        commit_shared(client, [writer.advance(move("a", 9))])
-    with Inside(tmp_path) as inside, inside.cluster(0.0) as client:
-        assert client.committed("a")[SOURCE] == (9, "stage")
-
-
-@pytest.mark.parametrize(
-    ("interfere", "kept"),
-    [
-        pytest.param(lambda client, _: client.transactions("b"), 5, id="fenced"),
-        pytest.param(lambda client, _: client.commit_offsets("b", {SOURCE: 2}), 2, id="reset"),
-        pytest.param(lambda _, writer: writer.commit_records("in", [], move("b", 20)), 20, id="overtaken"),
-        pytest.param(lambda _, writer: writer.append("in", [Record(b"", b"")]), 5, id="open transaction"),
-    ],
-)
-def test_one_entry_fails_by_itself(client, writers, interfere, kept):
-    interfere(client, writers["b"])
+def test_a_fenced_producer_fails_by_itself_and_stays_unusable(client, writers):
+    client.transactions("b")
     assert advance_all(client, writers, 9) == [True, False, True]
-    assert offsets(client) == [9, kept, 9]
+    assert (offsets(client), stored(client)) == ([9, 5, 9], [b"ac"] * 2)
+    with pytest.raises(Unavailable, match="outcome"):
+        advance_all(client, writers, 10)
 
 
-@pytest.mark.parametrize("partition", [("in", 1), ("in", 2), ("unknown", 0)])
-def test_it_creates_no_offset(client, writers, partition):
-    assert commit_shared(client, [writers["a"].advance(move("a", 9, partition=partition))]) == [False]
-    assert list(client.committed("a")) == [SOURCE]
-
-
-def test_an_offset_that_is_not_durable_yet_is_not_moved_back(client, writers):
-    assert commit_shared(client, [writers["a"].advance(move("a", offset)) for offset in (9, 7, 9)]) == [
-        True,
-        False,
-        True,
-    ]
-    assert offsets(client) == [9, 5, 5]
+def test_a_transaction_that_needs_several_requests_cannot_be_shared(writers):
+    large = [Record(b"0", bytes(400_000))] * 2
+    assert writers["a"].prepare("out", large, move("a", 6)) is None
+    writers["b"].append("out", large[:1])
+    assert writers["b"].prepare("out", [], move("b", 6)) is None
+    writers["c"].has_shared_commit = False  # as with the broker of 0.5.0
+    assert writers["c"].prepare("out", [], move("c", 6), ("state", large[:1])) is None
 
 
 def test_a_full_disk_fails_the_entries(client, writers, monkeypatch):
@@ -108,6 +99,20 @@ def test_a_full_disk_fails_the_entries(client, writers, monkeypatch):
 
 @pytest.mark.parametrize("user", [kind({}, ("*",), ("*",)) for kind in (BrokerUser, Guest)])
 def test_only_the_platform_may_send_it(user):
-    pending = SimpleNamespace(api=SharedCommit, request=SharedCommit.Request(advances=[]), version=0)
+    pending = SimpleNamespace(api=SharedCommit, request=SharedCommit.Request(commits=[]), version=0)
     response = response_for(user, pending, lambda _: pytest.fail("the request was handled"))
     assert response.error == error_codes.CLUSTER_AUTHORIZATION_FAILED
+    pending = SimpleNamespace(
+        api=InitProducerId, request=InitProducerId.Request(transaction=None, timeout_ms=1, shared_commit=True)
+    )
+    assert not response_for(user, pending, lambda given: given.request).shared_commit
+
+
+def test_an_edge_node_may_not_name_another_topic_in_a_batch():
+    edge = SimpleNamespace(is_edge=True, write=("own",), may_use_group=lambda _: True)
+    batch = OnePhaseCommit.Request.Batch(number=0, records=b"", topic="other")
+    request = OnePhaseCommit.Request(
+        transaction="t", producer_id=1, producer_epoch=0, topic="own", batches=[batch], group="g", offsets=[]
+    )
+    response = response_for(edge, SimpleNamespace(api=OnePhaseCommit, request=request), pytest.fail)
+    assert response.error == error_codes.TOPIC_AUTHORIZATION_FAILED

@@ -1,0 +1,96 @@
+"""A topic source's end of the feed. It subscribes when that pays; otherwise the source fetches by itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Mapping
+from functools import partial
+from typing import TypeVar, cast
+
+from headworks.stage.route import Route
+from headworks.stage.tick.feed import FRAME_OFFSETS_MAX, SharedBatch, Subscription
+from headworks.stage.tick.tick import Lookups, Tick
+from headworks.stage.tick.ticks import PLATFORM_CLUSTER, Ticks
+from headworks.streams.client.interface import END, KafkaClient
+
+NEAR_OFFSETS_MAX = 2 * FRAME_OFFSETS_MAX  # before the end of a topic
+_T = TypeVar("_T")
+
+
+class TickReader:
+    """`SharedFetch` for the source of a route. Rules share their backlog too, because a topic may have hundreds."""
+
+    def __init__(self, ticks: Ticks, route: Route) -> None:
+        self._ticks, self._topic, self._stopping = ticks, route.source.name, route.stopping
+        self._cluster = PLATFORM_CLUSTER if route.source.is_platform_topic else route.source.place
+        self._connect = partial(route.client, route.source)
+        self._shares_backlog = route.spec.rule is not None
+        self._is_starting = True
+        self._subscription: Subscription | None = None
+        self._tick: Tick | None = None
+        self.lookups: Lookups | None = None  # during a turn
+
+    @property
+    def tick(self) -> Tick | None:
+        """The tick in which the delivery can take its turns."""
+        subscription = self._subscription
+        if subscription is None or (subscription.is_ending and not subscription.has_frames):
+            return None
+        return self._tick if self._shares_backlog or not subscription.has_backlog else None
+
+    @property
+    def has_frames(self) -> bool:
+        return self._subscription is not None and self._subscription.has_frames
+
+    @property
+    def next_offsets(self) -> int:
+        """The size of the next frames."""
+        return self._subscription.next_offsets if self._subscription is not None else 0
+
+    def peek(self, offsets: Mapping[int, int]) -> list[SharedBatch]:
+        """The frames that `take` would return at once."""
+        subscription = self._subscription
+        return subscription.peek(offsets) if subscription is not None and subscription.covers(offsets) else []
+
+    def take(self, client: KafkaClient, offsets: Mapping[int, int], wait_s: float) -> list[SharedBatch] | None:
+        subscription = self._subscription
+        if subscription is None or not subscription.covers(offsets):
+            self.leave()
+            if (subscription is not None and subscription.has_failed) or self._stopping.is_set():
+                return None
+            subscription = self._subscription = self._subscribe(client, offsets)
+        if subscription is None:
+            return None
+        return subscription.take(offsets, 0.0 if self._stopping.is_set() else wait_s)
+
+    def _subscribe(self, client: KafkaClient, offsets: Mapping[int, int]) -> Subscription | None:
+        ends = client.offsets([(self._topic, partition) for partition in offsets], END)
+        if any(end < offsets[partition] for (_, partition), end in ends.items()):
+            return None  # the fetch would fail for all readers
+        if sum(ends.values()) - sum(offsets.values()) <= NEAR_OFFSETS_MAX:
+            self._is_starting = False
+            self._tick = self._ticks.current(self._cluster, self._connect)
+            return self._tick.subscribe(self._topic, offsets)
+        if not self._shares_backlog:
+            return None
+        self._tick, subscription = self._ticks.join_backlog(
+            self._cluster, self._connect, self._topic, offsets, is_starting=self._is_starting
+        )
+        self._is_starting = False
+        return subscription
+
+    def leave(self) -> None:
+        subscription, self._subscription = self._subscription, None
+        if subscription is not None:
+            subscription.cancel()
+
+    def interrupt(self) -> None:
+        """End the wait of `take`, because the stage is stopping. Any thread may call this."""
+        if (subscription := self._subscription) is not None:
+            subscription.cancel()
+
+    def once(self, key: Hashable, compute: Callable[[], _T]) -> _T:
+        if (lookups := self.lookups) is None:
+            return compute()
+        if key not in lookups:
+            lookups[key] = compute()
+        return cast(_T, lookups[key])
