@@ -170,6 +170,18 @@ def test_skipped_records_need_no_turn_and_a_stop_commits_their_position(line, mo
     assert (line.position(rule), rule.delivery.counts) == (3, RecordCounts(received=3, delivered=3))
 
 
+def test_rules_on_some_keys_count_the_others_as_filtered(line):
+    rules = [line.rule(name, "n > 5", key=f"{name}*").seated() for name in "ab"]
+    for name in "ab":
+        line.send(1, key=name)
+    wait_for(lambda: all(rule.delivery.counts.received == 2 for rule in rules))
+    records = [Record(b"other", b'{"n": 9}')] * 20 + [Record(b"a1", b'{"n": 9}'), Record(b"b1", b'{"n": 1}')]
+    line.client.producer().append(line.source, records)
+    expected = RecordCounts(received=24, delivered=2, filtered=22)
+    wait_for(lambda: all(rule.delivery.counts == expected for rule in rules))
+    assert (line.results("a", "subject"), line.results("b", "subject")) == (["a1"], [])
+
+
 def test_rules_share_a_backlog_and_then_join_the_others(line, monkeypatch, decoded):
     monkeypatch.setattr(reader, "NEAR_OFFSETS_MAX", 5)
     monkeypatch.setattr(feed, "FRAME_OFFSETS_MAX", 10)

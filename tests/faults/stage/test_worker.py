@@ -15,7 +15,7 @@ import psutil
 import pytest
 
 from headworks.host.processes import thread_ticks
-from headworks.host.stage_workers import THREAD_NAME, worker_of
+from headworks.host.stage_workers import THREAD_NAME, TICK_THREAD_NAME, worker_of
 from headworks.stage.placeholder import CRASHES_MAX
 from headworks.stage.worker import STAGES_MAX
 from headworks.streams.address import bootstrap_of
@@ -65,7 +65,7 @@ def test_stages_stop_and_restart_separately_and_leave_nothing_open(pair: Site) -
     assert b"HEADWORKS_TOKEN" not in Path(f"/proc/{process.pid}/environ").read_bytes()
     assert_copied_once(pair, "left", "right")
     pair.hw("stop", "left").good()
-    wait_for(lambda: thread_ticks(process.pid).keys() == {process.name(), f"{THREAD_NAME}{right}"})
+    wait_for(lambda: thread_ticks(process.pid).keys() == {process.name(), TICK_THREAD_NAME, f"{THREAD_NAME}{right}"})
     open_files = process.num_fds()
     pair.hw("start", "left").good()
     for _ in range(3):

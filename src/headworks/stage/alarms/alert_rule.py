@@ -422,8 +422,8 @@ class AlertRule:
         for number in notable:
             is_timed[number] = False
         if 1 in is_timed:
-            short_keys = compress(verdicts.subjects.short_keys, is_timed)
-            self._times.note(zip(short_keys, compress(times_ms, is_timed), strict=True), self.timers.now)
+            short_keys = list(compress(verdicts.subjects.short_keys, is_timed))
+            self._times.note(short_keys, list(compress(times_ms, is_timed)), self.timers.now)
 
     def _apply(self, partition: int, record: Record) -> list[Record] | Outcome:
         """The transitions that a record causes, or the reason why it does not count."""
@@ -515,7 +515,7 @@ class AlertRule:
             self._late_keys.observe(key[1:], is_late=True)
             return False
         self._late_keys.observe(key[1:], is_late=False)
-        self._times.note([(shortened(key), time_ms)], self.timers.now)
+        self._times.note([shortened(key)], [time_ms], self.timers.now)
         if subject is not None:
             subject.late = None
             if time_ms < subject.since_ms:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import threading
 from collections import defaultdict
 from fnmatch import fnmatchcase
+from itertools import compress, count
+from typing import Any
 from weakref import WeakValueDictionary
 
 from headworks.records.frames import Frame
@@ -35,17 +37,21 @@ class KeyPatterns:
             if len(self._matches) > KEYS_MAX:
                 self._matches = {}
             patterns, known = self._patterns, self._matches
-        by_matches = defaultdict[tuple[str, ...], list[int]](list)
-        for index, short_key in enumerate(subjects_of(batch).short_keys):
-            if (matches := known.get(short_key)) is None:
-                matches = known[short_key] = _matching(patterns, batch[index].key or b"")
-            by_matches[matches].append(index)
+        short_keys = subjects_of(batch).short_keys
+        if None in (of_records := list(map(known.get, short_keys))):
+            for index, short_key in enumerate(short_keys):
+                if short_key not in known:
+                    known[short_key] = _matching(patterns, batch[index].key or b"")
+                of_records[index] = known[short_key]
+        by_matches = defaultdict[Any, list[int]](list)
+        for index in compress(count(), of_records):
+            by_matches[of_records[index]].append(index)
         indexes: dict[str, list[int]] = {pattern: [] for pattern in patterns}
         for matches, members in by_matches.items():
             for pattern in matches:
                 indexes[pattern] += members
         return {
-            pattern: Frame([batch[index] for index in sorted(members)])
+            pattern: Frame(map(batch.__getitem__, sorted(members)))
             for pattern, members in indexes.items()
             if len(members) <= PART_FRACTION_MAX * len(batch)
         }

@@ -5,7 +5,8 @@ Read next: `key_intervals.py`, `late_runs.py`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
+from itertools import chain
 from operator import itemgetter
 
 import msgspec
@@ -38,10 +39,14 @@ class KeyTimes:
         """See `KeyInterval`."""
         return self._intervals.get(shortened(key), KeyInterval()).due_at
 
-    def note(self, times: Iterable[tuple[bytes, int]], now: float) -> None:
-        """Note the timestamps of current records, by shortened key."""
+    def note(self, short_keys: Sequence[bytes], times_ms: Sequence[int], now: float) -> None:
+        """Note the timestamps of one or more current records."""
         newest_ms, intervals = self.by_key, self._intervals
-        for key, time_ms in times:
+        oldest_ms = min(chain(times_ms, map(newest_ms.get, short_keys, times_ms)))
+        if max(times_ms) - oldest_ms <= GAP_MS_MIN:
+            newest_ms.update(zip(short_keys, times_ms, strict=True))
+            return
+        for key, time_ms in zip(short_keys, times_ms, strict=True):
             if (gap_ms := time_ms - newest_ms.get(key, time_ms)) > GAP_MS_MIN:
                 intervals[key] = intervals.get(key, KeyInterval()).after_gap(gap_ms // 1000, now)
             newest_ms[key] = time_ms

@@ -37,6 +37,7 @@ from headworks.stage.alarms.rule_source import RuleSource
 from headworks.stage.alarms.shared_reports import shared_reports
 from headworks.stage.delivery import READ_S
 from headworks.stage.interface import Batch, Ends
+from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.route import Route
 from headworks.stage.signals.device_time import arrival_ms_of
 from headworks.stage.tick.slots import next_slot
@@ -221,6 +222,24 @@ class RuleDelivery(StatefulDelivery):
         decoder = self._decoder
         decode = decoder and frame.once("decoder", lambda: decoder.for_batch(self._source.name, frame))
         return frame.converted(decode) if decode else frame
+
+    def _deliver_all(self, batches: Sequence[Batch]) -> None:
+        narrowed = list(map(self._narrowed, batches))
+        super()._deliver_all(narrowed)
+        if omitted := sum(
+            len(whole.records) - len(part.records) for whole, part in zip(batches, narrowed, strict=True)
+        ):
+            self._count(RecordCounts(received=omitted, filtered=omitted))
+
+    def _narrowed(self, batch: Batch) -> Batch:
+        """Omit most of the records that do not match `key`, in one pass for all rules."""
+        frame, pattern = batch.records, self._route.spec.rule.key if self._route.spec.rule else ""
+        if not (pattern and isinstance(frame, Frame) and self._can_skip()):
+            return batch
+        if frame.has_markers or self._converted(frame) is not frame:
+            return batch
+        part = self._patterns.narrowed(frame, pattern)
+        return batch._replace(records=part, positions=OffsetPositions(part, batch.following.note))
 
     def _transformed(self, batch: Batch) -> Result:
         if len(batch.records) >= BATCH_RECORDS_MIN and (decoded := self._converted(self._shared_frame(batch.records))):
