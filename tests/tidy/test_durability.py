@@ -28,7 +28,7 @@ USER_REQUESTS = ("operations/plugin_packages.py", "operations/machine/", "cli/co
 
 # Patterns of `module:function`, by reason.
 UNSYNCED = {
-    "kernel interfaces": ("native/*", "host/cgroups/*", "stage/worker_threads.py:enter"),
+    "kernel interfaces": ("native/*", "host/cgroups/*", "stage/worker_threads.py:name_thread"),
     "a marker for a killed process; the final record is synced": ("host/pending_changes.py:begin",),
     "temporary files and probes": (
         "nodes/bootstrap.py:main", "recipes/keepalived/member.py:*",
