@@ -263,7 +263,7 @@ def _runs(columns: dict[str, pa.Array], measure: MeasureSpec, dividers: _Divider
 
 
 def _doubts(columns: dict[str, pa.Array], before: pa.Array, elapsed_ms: pa.Array, measure: MeasureSpec) -> pa.Array:
-    """The position of each reading's `Doubt`. An event is repeated if its time and value are; see `copies.py`."""
+    """The position of each reading's `Doubt`. An event is repeated if its time and value are (`files/copies.py`)."""
     values = columns["value"]
     doubts = pc.if_else(columns["foreign"], pa.scalar(3, pa.int8()), columns[UNCERTAIN].cast(pa.int8()))
     doubts = pc.if_else(columns[RETAINED], pa.scalar(4, pa.int8()), doubts)
