@@ -104,7 +104,7 @@ def seconds_until(is_reached: Callable[[], object], what: str) -> float:
 
 
 @contextmanager
-def factory(only: Source | None = None) -> Iterator[Factory]:
+def factory(only: Source | None = None, *, niceness: int = 0) -> Iterator[Factory]:
     directory, modbus_port, opcua_port = own_folder("home", prefix="hw-bench-"), free_port(), free_port()
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, directory)
@@ -117,7 +117,7 @@ def factory(only: Source | None = None) -> Iterator[Factory]:
             "celsius": (devices.sensors, devices.SENSORS, hub.port),
         }
         fields = [only.field] if only else kinds
-        simulators = {field: stack.enter_context(devices.simulated(*kinds[field])) for field in fields}
+        simulators = {field: stack.enter_context(devices.simulated(*kinds[field], niceness)) for field in fields}
         database = "" if only else stack.enter_context(postgresql(NO_SYNC)).url("factory")
         (directory / "site").mkdir()
         yield Factory(directory, modbus_port, opcua_port, hub.port, database, simulators)
@@ -305,7 +305,7 @@ def soak_failures(measured: Measurement, remarks: list[str]) -> list[str]:
 
 def run(contender: Callable, options: argparse.Namespace, remarks: list[str]) -> tuple[Measurement, dict[str, float]]:
     spikes, alarms, is_platform = Events(), Events(), contender is headworks
-    with factory() as plant:
+    with factory(niceness=options.niceness) as plant:
         with contender(plant, alarms) as root:
             plant.set_rate(1)
             time.sleep(options.warm_up)
@@ -356,7 +356,7 @@ def compare_factories(options: argparse.Namespace) -> None:
 def collect(contender: Callable, source: Source, options: argparse.Namespace) -> Measurement:
     """Only collect and store one source, and verify the count and the sum of its values."""
     stored = archived if contender is headworks else factory_telegraf.stored
-    with factory(source) as plant, contender(plant, Events()) as root:
+    with factory(source, niceness=options.niceness) as plant, contender(plant, Events()) as root:
         plant.set_rate(1)
         time.sleep(options.warm_up)
         measured = measure(plant, root, options.collect_seconds, Events())
@@ -393,6 +393,7 @@ def main() -> None:
     parser.add_argument("--alone", action="store_true", help="without the plain loop and Telegraf")
     parser.add_argument("--overload", action="store_true", help="afterwards, saturate the MQTT source")
     parser.add_argument("--soak", action="store_true", help="run alone, and require the full rate and flat memory")
+    parser.add_argument("--niceness", type=int, default=0, help="of the simulators; -10 keeps their rate on a busy CPU")
     parser.add_argument("--collect", nargs="+", choices=SOURCES, help="only compare the collection of these protocols")
     options = parser.parse_args()
     options.seconds = options.seconds or (SOAK_S if options.soak else 60)

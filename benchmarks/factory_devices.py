@@ -14,7 +14,7 @@ import socket
 import struct
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from random import Random
@@ -134,13 +134,15 @@ async def sensors(simulator: Simulator, port: int) -> None:
 
 
 @contextmanager
-def simulated(serve: Callable[[Simulator, int], Awaitable[None]], devices: int, port: int) -> Iterator[Simulator]:
+def simulated(
+    serve: Callable[[Simulator, int], Awaitable[None]], devices: int, port: int, niceness: int = 0
+) -> Iterator[Simulator]:
     simulator = Simulator(devices)
     process = multiprocessing.get_context("fork").Process(target=lambda: asyncio.run(serve(simulator, port)))
     process.start()
-    with suppress(PermissionError):  # a real device does not slow down when the collector is busy
-        os.setpriority(os.PRIO_PROCESS, process.pid, -10)
     try:
+        if niceness:
+            os.setpriority(os.PRIO_PROCESS, process.pid, niceness)
         assert simulator.ready.wait(120), f"the simulator {serve.__name__} has not started"
         yield simulator
     finally:
