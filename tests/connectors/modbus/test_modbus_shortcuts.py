@@ -15,7 +15,7 @@ from pymodbus.pdu import DecodePDU, register_message
 from headworks.connector_api.polling.driver import Point
 from headworks.connector_api.polling.fields import PolledField
 from headworks.connectors.modbus.fields import ORDERS, ScaledField, decoder_of, parse_field
-from headworks.connectors.modbus.runtime.tcp_link import registers_in, request_frame, response_head
+from headworks.connectors.modbus.runtime.tcp_link import ResponseTimer, registers_in, request_frame, response_head
 from headworks.connectors.modbus.runtime.unit import ModbusUnit
 
 DIGITS = st.integers(-1000, 1000) | st.integers(-(10**40), 10**40)
@@ -85,3 +85,22 @@ def test_a_request_equals_that_of_pymodbus(start: int, count: int, transaction: 
         request = kind(address=start, count=count, dev_id=unit, transaction_id=transaction)
         expected = FramerSocket(DecodePDU(False)).buildFrame(request)
         assert request_frame(transaction, unit, kind.function_code, start, count) == expected
+
+
+def test_a_shared_timer_fails_each_response_after_its_own_timeout() -> None:
+    timer = ResponseTimer()
+
+    async def wait() -> None:
+        loop = asyncio.get_running_loop()
+        began_at, (patient, answered, late, early) = loop.time(), (loop.create_future() for _ in range(4))
+        for response, timeout_s in ((patient, 3600), (answered, 0.01), (late, 0.05), (early, 0.02)):
+            timer.watch(response, timeout_s)
+        timer.forget(answered)
+        for response, timeout_s in ((early, 0.02), (late, 0.05)):
+            await asyncio.wait([response], timeout=60)
+            assert isinstance(response.exception(), TimeoutError) and loop.time() - began_at > 0.9 * timeout_s
+        assert not patient.done() and not answered.done()
+        timer.forget(patient)
+
+    for _ in ("a preview", "a run"):  # each has its own loop
+        asyncio.run(wait())

@@ -56,9 +56,16 @@ class PolledSource(BackgroundSource):
     has_fixed_fields = True
     outage_hint = "check the address and the connection"
 
-    def __init__(self, route: Route, driver: Driver[Any], devices: Sequence[PolledDevice]) -> None:
+    def __init__(
+        self, route: Route, driver: Driver[Any], devices: Sequence[PolledDevice], *, reuses_tasks: bool = False
+    ) -> None:
+        """With `reuses_tasks`, a line has one task for all its polls, which is cheaper. Its driver must never cancel
+        the task that calls it.
+        """
         super().__init__(route)
         self._driver = driver
+        self._reuses_tasks = reuses_tasks
+        self._next_round: asyncio.Future[None] | None = None  # the tasks of idle lines wait for it
         self._is_list = bool(route.spec.devices)
         self._has_device_alerts = self._is_list or len(devices) > 1
         self._schedule = PollSchedule(duration(route.source.options.get("every", "1s")))
@@ -77,6 +84,7 @@ class PolledSource(BackgroundSource):
         _prepare_loop()
         schedule = self._schedule
         self._rounds_due.clear()
+        self._next_round = None
         self.connection = Connection(time.monotonic())
         self.count_restart_gap(schedule.every_s, len(self._states))
         try:
@@ -147,13 +155,25 @@ class PolledSource(BackgroundSource):
             await self._disconnect()
 
     def _begin_round(self, tasks: asyncio.TaskGroup) -> None:
+        awaited = self._next_round
         for line in self._lines:
             if line in self._rounds_due:
                 self._rounds_due[line] += 1
             else:
                 self._rounds_due[line] = 0
-                tasks.create_task(self._poll(line))
+                if awaited is None:
+                    tasks.create_task(self._poll_each_round(line))
+        if self._reuses_tasks:
+            self._next_round = asyncio.get_running_loop().create_future()
+        if awaited is not None:
+            awaited.set_result(None)
         self._flush_after(min(GATHER_S, self._schedule.every_s / 2))
+
+    async def _poll_each_round(self, line: PolledLine) -> None:
+        await self._poll(line)
+        while self._next_round is not None:
+            await self._next_round
+            await self._poll(line)
 
     async def _poll(self, line: PolledLine) -> None:
         """Of the rounds that become due meanwhile, the last one begins late, and the others are skipped."""

@@ -11,7 +11,7 @@ from headworks.connectors.modbus.addresses import PORT
 from headworks.connectors.modbus.fields import ADDRESSES, GAP, ModbusField, parse_definition
 from headworks.connectors.modbus.runtime.link import ModbusLink
 from headworks.connectors.modbus.runtime.serial_link import SerialLink
-from headworks.connectors.modbus.runtime.tcp_link import TcpLink
+from headworks.connectors.modbus.runtime.tcp_link import ResponseTimer, TcpLink
 from headworks.connectors.modbus.runtime.unit import ModbusUnit
 from headworks.foundation.durations import duration
 
@@ -61,9 +61,10 @@ class ModbusDriver(Driver[ModbusField]):
     def __init__(self) -> None:
         logging.getLogger("pymodbus").setLevel(logging.CRITICAL)
         self._units: dict[str, ModbusUnit] = {}
+        self._timer = ResponseTimer()
 
     def point(self, address: str, options: Mapping[str, Any]) -> Point[ModbusField]:
         return parse_definition(address, options["order"]).point
 
     async def connect(self, device: Device) -> ModbusSession:
-        return ModbusSession(TcpLink(device) if device.host else SerialLink(device), self._units)
+        return ModbusSession(TcpLink(device, self._timer) if device.host else SerialLink(device), self._units)

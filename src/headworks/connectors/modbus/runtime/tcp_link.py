@@ -6,6 +6,7 @@ import asyncio
 import socket
 import struct
 import time
+from math import inf
 from typing import Any
 
 from pymodbus.exceptions import ModbusException
@@ -19,6 +20,7 @@ from headworks.native.devices import high_socket
 from headworks.stage.polling.line_session import os_error_text
 
 RESPONSE_BYTES_MAX = 2048  # the longest frame has 513
+TIMER_STEP_S = 0.002  # the timeouts of many devices expire together
 _REQUESTS: dict[str, Any] = {
     "coil": bit_message.ReadCoilsRequest,
     "discrete": bit_message.ReadDiscreteInputsRequest,
@@ -29,10 +31,47 @@ _REQUEST = struct.Struct(">HHHBBHH")  # transaction, protocol, length, unit, fun
 _RESPONSE_HEAD = struct.Struct(">HHHBBB")  # transaction, protocol, length, unit, function code and byte count
 
 
+class ResponseTimer:
+    """Fails the responses that are overdue. All links share it, which is cheaper than a timer for each request."""
+
+    def __init__(self) -> None:
+        self._deadlines: dict[asyncio.Future[Any], float] = {}
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._due_at = inf
+
+    def watch(self, response: asyncio.Future[Any], timeout_s: float) -> None:
+        """Call `forget` afterwards."""
+        loop = response.get_loop()
+        self._deadlines[response] = deadline = loop.time() + timeout_s
+        if deadline < self._due_at or loop is not self._loop:
+            self._start(loop, deadline)
+
+    def forget(self, response: asyncio.Future[Any]) -> None:
+        """Stop watching. The timer keeps running for the next requests."""
+        self._deadlines.pop(response, None)
+
+    def _start(self, loop: asyncio.AbstractEventLoop, due_at: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._loop, self._due_at = loop, due_at
+        self._timer = loop.call_at(due_at, self._expire, loop)
+
+    def _expire(self, loop: asyncio.AbstractEventLoop) -> None:
+        expired_at, self._due_at = self._due_at, inf
+        for response in [response for response, deadline in self._deadlines.items() if deadline <= expired_at]:
+            del self._deadlines[response]
+            if not response.done():
+                response.set_exception(TimeoutError)
+        if self._deadlines:
+            self._start(loop, max(min(self._deadlines.values()), expired_at + TIMER_STEP_S))
+
+
 class TcpLink:
     """See `ModbusLink`. Has one request in flight at a time."""
 
-    def __init__(self, device: Device) -> None:
+    def __init__(self, device: Device, timer: ResponseTimer) -> None:
+        self._timer = timer
         self._host, self._port = device.host, device.port
         self._timeout_s = device.timeout_s
         self._delay_s = device.options["delay"]
@@ -131,12 +170,12 @@ class TcpLink:
         loop = asyncio.get_running_loop()
         connection.sendall(frame)
         self._received = b""
-        self._response = loop.create_future()
-        timer = loop.call_later(timeout_s, self._fail, TimeoutError)
+        self._response = response = loop.create_future()
+        self._timer.watch(response, timeout_s)
         try:
-            return await self._response
+            return await response
         finally:
-            timer.cancel()
+            self._timer.forget(response)
 
     def _on_readable(self, connection: socket.socket) -> None:
         try:

@@ -6,10 +6,12 @@ import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 
 from headworks.connector_api.polling.driver import Bad, Device, DeviceUnavailable, Result
 from headworks.connectors.modbus.fields import (
     ADDRESSES,
+    FieldDecoder,
     ModbusField,
     ReadRequest,
     decoder_of,
@@ -19,8 +21,10 @@ from headworks.connectors.modbus.fields import (
 from headworks.connectors.modbus.runtime.link import IllegalAddress, ModbusLink
 from headworks.errors import Refused, Unavailable
 
+SHARED_PLANS_MAX = 32
 
-@dataclass
+
+@dataclass(slots=True)
 class _Poll:
     link: ModbusLink
     device: Device
@@ -42,8 +46,7 @@ class ModbusUnit:
     """A request that spans unused addresses is split if the device rejects or ignores it."""
 
     def __init__(self, fields: Mapping[str, ModbusField], count_max: int, gap_max: int) -> None:
-        self._decoders = {name: decoder_of(definition) for name, definition in fields.items()}
-        self._requests = plan_requests(fields, count_max, gap_max)
+        self._decoders, self._requests = _first_plan(tuple(fields.items()), count_max, gap_max)
         self._failed: ReadRequest | None = None  # it had no response in the previous poll
         self._owes_response = False
 
@@ -107,6 +110,15 @@ class ModbusUnit:
         for planned in self._requests:
             requests += _without_gaps(planned) if ignored.fields.keys() <= planned.fields.keys() else [planned]
         self._requests = requests
+
+
+@lru_cache(maxsize=SHARED_PLANS_MAX)
+def _first_plan(
+    fields: tuple[tuple[str, ModbusField], ...], count_max: int, gap_max: int
+) -> tuple[dict[str, FieldDecoder], list[ReadRequest]]:
+    """The devices of a list share these objects, which therefore stay in the CPU's cache. Do not modify them."""
+    decoders = {name: decoder_of(definition) for name, definition in fields}
+    return decoders, plan_requests(dict(fields), count_max, gap_max)
 
 
 def _without_gaps(request: ReadRequest) -> list[ReadRequest]:
