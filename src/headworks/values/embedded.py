@@ -21,7 +21,7 @@ import msgspec
 
 from headworks.errors import Unavailable
 from headworks.foundation import files
-from headworks.model.report_limits import value_fault
+from headworks.model.report_limits import WHOLE_MAX, WHOLE_MIN, value_fault
 from headworks.streams.log.journal_writer import JournalWriter
 from headworks.values.types import Changes, Reading, SetResult, Value, matcher
 
@@ -30,6 +30,7 @@ SNAPSHOT_INTERVAL_S = 5.0
 NAMES_MAX = 100_000
 WAITING_MAX = 10_000  # queued readings per watcher
 BATCH_MAX = 2_000  # values per call of `next`
+_ALWAYS_VALID = frozenset({float, bool, type(None)})
 
 
 class Copy(msgspec.Struct, frozen=True):
@@ -125,14 +126,14 @@ class Embedded:
         refused: dict[str, str] = {}
         taken: list[Value] = []
         for reading in readings:
-            name = reading.name
-            is_plain = isinstance(reading.value, float) or reading.value is None
+            name, given = reading.name, reading.value
+            is_plain = type(given) in _ALWAYS_VALID or (isinstance(given, int) and WHOLE_MIN <= given <= WHOLE_MAX)
             if (name not in values or not is_plain) and (reason := self._refusal(reading)):
                 refused[name[:200]] = reason
                 continue
             seq += 1
             at = now if reading.at is None else reading.at
-            value = values[name] = Value(name, reading.value, at, reading.quality, by, seq)
+            value = values[name] = Value(name, given, at, reading.quality, by, seq)
             taken.append(value)
         self._seq = seq
         self._counts["readings"] += len(taken)

@@ -56,6 +56,17 @@ def test_the_size_of_a_batch_changes_no_record() -> None:
     assert len(set(warnings)) > 1
 
 
+def test_the_bad_variables_follow_the_readings_and_the_list() -> None:
+    subscription, rows = Reader("opc.tcp://127.0.0.1:4840", {}).source._subscription, generated_rows()
+    variables, chance = list({row[0].name: row[0] for row in rows}.values()), Random(0)
+    for start in range(0, len(rows), 5):
+        if chance.random() < 0.2:
+            subscription._list(chance.sample(variables, 3))
+        subscription._record(Updates._make(map(list, zip(*rows[start : start + 5], strict=True))))
+        expected = [item for item in subscription.variables if item.latest and item.latest.quality == "bad"]
+        assert subscription.bad_variables == expected
+
+
 def test_a_record_is_the_json_of_its_fields() -> None:
     for record, (variable, raw, circumstances, is_change) in zip(records_of(100)[0], generated_rows(), strict=True):
         value, (status, source_time, _), quality = stored_value(raw), circumstances, circumstances.quality
