@@ -17,7 +17,7 @@ from headworks.model.health.conditions import Condition, Kind
 from headworks.model.signals.devices import DeviceGroup, device_id, gateway_id, other_devices_id, split_device_id
 from headworks.model.state import State
 from headworks.names import short, unit_of
-from headworks.signals.search import natural
+from headworks.signals.index import natural
 from headworks.signals.states import StageDevices
 from headworks.signals.table import DeviceTable
 

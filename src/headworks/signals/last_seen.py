@@ -14,8 +14,9 @@ from msgspec.structs import replace
 from headworks.model.label_selectors import fits_labels
 from headworks.model.signals.device_readings import DeviceUpdate, LatestRecord
 from headworks.model.signals.devices import Labels
+from headworks.signals.index import label_values
 from headworks.signals.readings import READINGS_MAX, quality_of, readings_of
-from headworks.signals.search import Device, DeviceFilter, Selection, label_values, sort_key, state_counts
+from headworks.signals.search import Device, DeviceFilter, Selection, sort_key, state_counts
 
 BYTES_MAX = 4 << 20  # per node, as JSON
 LABELLED_MAX = 20_000  # keys per node

@@ -1,10 +1,15 @@
-"""Selects, counts and sorts devices. Only the devices of the requested page are turned into readings."""
+"""Selects, counts and sorts devices. Read next: `index.py`.
+
+A page is merged from sorted runs, one for each stage and state. Only its devices are turned into readings.
+"""
 
 from __future__ import annotations
 
-import re
+import heapq
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cache
+from itertools import islice
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -14,15 +19,15 @@ from headworks.foundation.redact import Redactor
 from headworks.model.label_selectors import fits_labels
 from headworks.model.signals.devices import STATES, DeviceState, Labels
 from headworks.model.signals.validity import Quality, SignalKind
+from headworks.signals.index import DeviceIndex, LabelPairs, label_values, natural
 from headworks.signals.readings import READINGS_MAX, DeviceReading, readings_of
-from headworks.signals.states import DeviceHealth, reading_state
+from headworks.signals.states import StageDevices, reading_state
 from headworks.signals.table import DeviceTable
 from headworks.values.types import matcher
 
 FAILED = "failed"  # selects every state but `good`
-LABEL_VALUES_MAX = 100  # of one label in a summary
+EVALUATED_MAX = 500  # matches of a stage; the states of more come from its index
 Order = Literal["key", "natural", "state"]
-_DIGITS = re.compile(r"[0-9]+")
 
 
 class Device(msgspec.Struct, frozen=True):
@@ -63,6 +68,11 @@ class DeviceFilter(NamedTuple):
     state: str = ""
     order: Order = "key"
 
+    @property
+    def is_natural(self) -> bool:
+        """Whether numbers in keys are compared by their value."""
+        return self.order != "key"
+
     def key_matcher(self) -> Callable[[str], bool]:
         """A predicate for `keys`."""
         is_match, literal = matcher(self.keys), set(self.keys)
@@ -91,45 +101,70 @@ class Selection(NamedTuple):
     labels: dict[str, list[str]]
 
 
-class _Match(NamedTuple):
-    key: str  # redacted
+class _Position(NamedTuple):
+    """Sorts like `sort_key`."""
+
+    by_key: tuple[str, str]
     topic: str
     stage: str
     stored_key: str
-    labels: Labels
-    health: DeviceHealth
 
-    @property
-    def state(self) -> DeviceState:
-        return self.health.state
+
+class _Run(NamedTuple):
+    """The matches of one stage that have the same state, in order."""
+
+    stage: str
+    index: DeviceIndex
+    state: DeviceState
+    keys: Sequence[str]
+    sort_key: Callable[[str], tuple[str, str]]
+
+    def position(self, number: int) -> _Position:
+        key = self.keys[number]
+        return _Position(self.sort_key(key), self.index.stage.header.topic, self.stage, key)
 
 
 def select(table: DeviceTable, chosen: DeviceFilter, page: slice) -> Selection:
     """Search the devices of this node."""
-    names = (name for name, stage in table.stages.items() if chosen.topic in ("", stage.header.topic))
-    matches = [match for name in names for match in _matches(table, name, chosen)]
-    listed = sorted((match for match in matches if chosen.fits_state(match.state)), key=sort_key(chosen.order))
-    return Selection(
-        [_device(table, match, chosen.redactor) for match in listed[page]],
-        len(listed),
-        state_counts(Counter(match.state for match in matches)),
-        label_values(pair for match in matches for pair in match.labels.items()),
-    )
+    now_s = table.clock()
+    runs, pairs = list[_Run](), list[tuple[str, str]]()
+    indexes, outages = dict[str, DeviceIndex](), dict[str, str]()
+    for name, stage in table.stages.items():
+        if chosen.topic not in ("", stage.header.topic):
+            continue
+        index = indexes[name] = table.index(name, chosen.redactor)
+        outages[name] = table.outage(name)
+        matches = _matches(index, name, chosen)
+        if matches is None:
+            pairs += [(label, value) for label, values in index.label_summary().items() for value in values]
+        else:
+            pairs += [pair for labels in dict.fromkeys(map(index.labels.__getitem__, matches)) for pair in labels]
+        if outages[name]:
+            all_keys = index.keys(is_natural=chosen.is_natural) if matches is None else matches
+            by_state: Mapping[DeviceState, Sequence[str]] = {"disconnected": all_keys}
+        else:
+            by_state = _by_state(index, matches, chosen, now_s)
+        position = index.sort_key(is_natural=chosen.is_natural)
+        runs += [_Run(name, index, state, keys, position) for state, keys in by_state.items() if keys]
+    counts = Counter[str]()
+    for run in runs:
+        counts[run.state] += len(run.keys)
+    listed = [run for run in runs if chosen.fits_state(run.state)]
+    devices = [
+        _device(table, name, indexes[name], key, outage=outages[name], now_s=now_s)
+        for _, _, name, key in _page(listed, chosen.order, page)
+    ]
+    return Selection(devices, _length(listed), state_counts(counts), label_values(pairs))
 
 
-def sort_key(order: str) -> Callable[[Device | _Match], tuple[bool, str, str, str, str]]:
+def sort_key(order: str) -> Callable[[Device], tuple[bool, str, str, str, str]]:
     """`natural` puts `oven-2` before `oven-10`. So does `state`, which begins with the failed devices."""
 
-    def position(item: Device | _Match) -> tuple[bool, str, str, str, str]:
+    def position(item: Device) -> tuple[bool, str, str, str, str]:
         is_last = order == "state" and item.state == "good"
         return is_last, "" if order == "key" else natural(item.key), item.key, item.topic, item.stage
 
     return position
-
-
-def natural(text: str) -> str:
-    """A sort key that compares numbers by their value."""
-    return _DIGITS.sub(lambda digits: digits[0].zfill(20), text.casefold())
 
 
 def state_counts(counts: Mapping[str, int]) -> dict[str, int]:
@@ -137,65 +172,134 @@ def state_counts(counts: Mapping[str, int]) -> dict[str, int]:
     return {state: counts.get(state, 0) for state in STATES}
 
 
-def label_values(pairs: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
-    """The first distinct values of each label."""
-    values = dict[str, set[str]]()
-    for name, value in dict.fromkeys(pairs):
-        values.setdefault(name, set()).add(value)
-    return {name: sorted(sorted(distinct)[:LABEL_VALUES_MAX], key=natural) for name, distinct in values.items()}
+def _matches(index: DeviceIndex, name: str, chosen: DeviceFilter) -> list[str] | None:
+    """The devices of a stage that fit a filter, apart from its `state`, in order. None if it selects all of them."""
+    if not (chosen.keys or chosen.search or chosen.labels or chosen.only_bad):
+        return None
+    keys = _with_chosen_keys(index, chosen)
+    if chosen.search or chosen.labels:
+        names, part = (index.stage.header.topic, name), chosen.search.casefold()
+
+        @cache
+        def missing_part(pairs: LabelPairs) -> str | None:
+            """The text that a key with these labels must contain; None if they exclude it."""
+            if not fits_labels(chosen.labels, labels := dict(pairs)):
+                return None
+            return "" if chosen.fits(names, labels) else part
+
+        parts = map(missing_part, map(index.labels.__getitem__, keys))
+        shown = map(index.shown, keys) if index.redacted_keys else keys
+        rows = zip(keys, shown, parts, strict=True)
+        keys = [key for key, text, part in rows if part is not None and part in text.casefold()]
+    return [key for key in keys if _is_bad(index.stage, key)] if chosen.only_bad else keys
 
 
-def redacted(labelled: Mapping[str, Labels], redactor: Redactor | None) -> Iterator[tuple[str, str, Labels]]:
-    """Each key, followed by the key and the labels without known secrets."""
-    texts = (text for key, labels in labelled.items() for text in (key, *labels.values()))
-    if redactor is None or not redactor.has_known("\n".join(texts)):
-        return ((key, key, labels) for key, labels in labelled.items())
-    hide = redactor.known
-    return ((key, hide(key), {name: hide(text) for name, text in labels.items()}) for key, labels in labelled.items())
-
-
-def _matches(table: DeviceTable, name: str, chosen: DeviceFilter) -> Iterator[_Match]:
-    stage = table.stages[name]
-    topic, outage, now_s = stage.header.topic, table.outage(name), table.clock()
+def _with_chosen_keys(index: DeviceIndex, chosen: DeviceFilter) -> list[str]:
+    if not chosen.keys:
+        return index.keys(is_natural=chosen.is_natural)
     is_chosen = chosen.key_matcher()
-    keys = redacted({key: {} for key in stage.device_keys()}, chosen.redactor)
-    labelled = {stored_key: stage.labels(stored_key) for stored_key, key, _ in keys if is_chosen(key)}
-    for stored_key, key, labels in redacted(labelled, chosen.redactor):
-        if chosen.only_bad and (records := stage.records(stored_key)) and stage.quality(records[-1]) == "good":
-            continue
-        if chosen.fits((key, topic, name), labels):
-            yield _Match(key, topic, name, stored_key, labels, stage.health(stored_key, outage, now_s))
+    if not any(character in pattern for pattern in chosen.keys for character in "*?["):
+        candidates = {*chosen.keys, *index.redacted_keys} & index.labels.keys()
+        keys = sorted(candidates, key=index.sort_key(is_natural=chosen.is_natural))
+    else:
+        keys = index.keys(is_natural=chosen.is_natural)
+    return [key for key in keys if is_chosen(index.shown(key))]
 
 
-def _device(table: DeviceTable, match: _Match, redactor: Redactor | None) -> Device:
-    stage = table.stages[match.stage]
-    records = stage.records(match.stored_key)
+def _is_bad(stage: StageDevices, key: str) -> bool:
+    records = stage.records(key)
+    return not records or stage.quality(records[-1]) != "good"
+
+
+def _by_state(
+    index: DeviceIndex, matches: Sequence[str] | None, chosen: DeviceFilter, now_s: float
+) -> dict[DeviceState, list[str]]:
+    if matches is None:
+        index.refresh_states(now_s)
+        return {state: index.keys_in(state, is_natural=chosen.is_natural) for state in STATES}
+    states: Mapping[str, DeviceState]
+    if len(matches) > EVALUATED_MAX:
+        index.refresh_states(now_s)
+        states = index.states
+    else:
+        states = {key: index.stage.health(key, "", now_s).state for key in matches}
+    by_state = dict[DeviceState, list[str]]({state: [] for state in STATES})
+    for key in matches:
+        by_state[states[key]].append(key)
+    return by_state
+
+
+def _length(runs: Iterable[_Run]) -> int:
+    return sum(len(run.keys) for run in runs)
+
+
+def _page(runs: Sequence[_Run], order: Order, page: slice) -> Iterator[_Position]:
+    start, stop, _ = page.indices(_length(runs))
+    groups = [runs]
+    if order == "state":
+        groups = [[run for run in runs if run.state != "good"], [run for run in runs if run.state == "good"]]
+    for group in groups:
+        length = _length(group)
+        if start < min(stop, length):
+            yield from islice(_merged(group, start), stop - start)
+        start = max(0, start - length)
+        stop -= length
+
+
+def _merged(runs: Sequence[_Run], offset: int) -> Iterator[_Position]:
+    """The devices of all runs in order, from an offset that is reached in logarithmic time.
+
+    Take the run that has the lowest device `step` places ahead. At most `step` devices of each run come before that
+    one, so they can be skipped as long as the offset is at least `step` times the number of runs.
+    """
+    starts = [0] * len(runs)
+    while step := (offset // len(runs) + 1) // 2:
+        ahead = [
+            (run.position(start + step - 1), number)
+            for number, (run, start) in enumerate(zip(runs, starts, strict=True))
+            if start + step <= len(run.keys)
+        ]
+        heapq.heapify(ahead)
+        while offset >= step * len(runs):
+            _, number = heapq.heappop(ahead)
+            starts[number] += step
+            offset -= step
+            if starts[number] + step <= len(runs[number].keys):
+                heapq.heappush(ahead, (runs[number].position(starts[number] + step - 1), number))
+    rests = (map(run.position, range(start, len(run.keys))) for run, start in zip(runs, starts, strict=True))
+    return islice(heapq.merge(*rests), offset, None)
+
+
+def _device(table: DeviceTable, name: str, index: DeviceIndex, stored_key: str, *, outage: str, now_s: float) -> Device:
+    stage, redactor, key = index.stage, index.redactor, index.shown(stored_key)
+    health = stage.health(stored_key, outage, now_s)
+    records = stage.records(stored_key)
     quality = stage.quality(records[-1]) if records else "bad"
     if redactor:
-        records = [replace(record, key=match.key, value=redactor.known_bytes(record.value)) for record in records]
+        records = [replace(record, key=key, value=redactor.known_bytes(record.value)) for record in records]
     readings = dict[str, DeviceReading]()
-    timing = stage.timing(match.stored_key)
+    timing = stage.timing(stored_key)
     for record in records:
-        is_outdated = stage.is_outdated(record, timing, table.clock())
-        for reading in readings_of(record, stage.header, stage.numeric.get(match.stored_key, ())):
+        is_outdated = stage.is_outdated(record, timing, now_s)
+        for reading in readings_of(record, stage.header, stage.numeric.get(stored_key, ())):
             if reading.value is None and reading.field in stage.settings.labels.fields:
                 continue  # an empty cell of a list is not a failed reading
-            state = reading_state(match.state, reading.quality, is_outdated=is_outdated)
+            state = reading_state(health.state, reading.quality, is_outdated=is_outdated)
             readings[reading.field] = replace(reading, state=state)
     return Device(
-        key=match.key,
-        topic=match.topic,
-        stage=match.stage,
+        key=key,
+        topic=stage.header.topic,
+        stage=name,
         source=stage.header.source,
-        running=table.problem_of(match.stage) is not None,
+        running=table.problem_of(name) is not None,
         at=records[-1].time_ms / 1000 if records else 0.0,
         quality=quality,
         readings=list(readings.values())[:READINGS_MAX],
-        state=match.state,
-        reason=redactor.known(match.health.reason) if redactor else match.health.reason,
-        interval_s=round(match.health.interval_s, 1),
-        labels=match.labels,
-        shared_topic=table.shared_topic(match.topic),
+        state=health.state,
+        reason=redactor.known(health.reason) if redactor else health.reason,
+        interval_s=round(health.interval_s, 1),
+        labels=dict(index.labels[stored_key]),
+        shared_topic=table.shared_topic(stage.header.topic),
         kind=timing.kind,
-        doubt=stage.doubt(match.stored_key, table.clock()) if match.state == "good" else "",
+        doubt=stage.doubt(stored_key, now_s) if health.state == "good" else "",
     )

@@ -14,8 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
-from itertools import takewhile
+from itertools import islice, takewhile
 from math import inf
+from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -48,11 +49,13 @@ from headworks.signals.intervals import (
 )
 from headworks.signals.labels import TopicLabels, field_labels
 from headworks.signals.readings import READINGS_MAX, SHAPES_MAX, is_discrete, numeric_fields, quality_of
+from headworks.signals.rechecks import Bookmark, Due, LearnedIntervals, PeerIntervals, Rechecks
 
 SILENT_TOGETHER_MIN = 3  # devices whose silence is blamed on a common cause, such as a frozen broker
 SILENT_SPREAD = 1.5  # intervals between their last messages, at most
 DOUBTFUL_S = 300.0  # the silence after which a device of unknown kind may be dead
 RATED_PER_S = 100  # records, so that a busy stage is searched for invalid readings only with each heartbeat
+ROUNDING_S = 0.001  # by which a deadline is early, because a sum and a difference of times may round differently
 _UNKNOWN = SourceStatus()  # of a stage that has kept running through an update
 
 
@@ -72,6 +75,11 @@ class StageSettings(NamedTuple):
     alerts_by_learned_interval: bool = False
     silence_rules: Sequence[RuleSpec] = ()
     has_summary_alert: bool = False  # if it reads a list; see `core/alarms/summary_alerts.py`
+
+
+class _Expiry(NamedTuple):
+    tolerated_s: float
+    spread_until_s: float  # a later record of any device shows that this one has not failed together with the others
 
 
 class StageDevices:
@@ -94,7 +102,13 @@ class StageDevices:
         self._rated_number = -1  # of the last record that `_find_invalid` has seen
         self._rating_due_s = -inf
         self._resumed_s = -inf  # the end of such a silence
-        self._learned_s: dict[int, set[float]] | None = None  # the cache of `_learned_by_shape`
+        self._epoch = object()  # is replaced when records are removed or reordered, other than by eviction
+        self._record_count = 0
+        self._gained_numeric: list[str] = []  # the devices whose `numeric` has grown during the epoch
+        self._learned = LearnedIntervals()
+        self._peers: PeerIntervals | None = None  # the cache of `_learned_by_shape`
+        self._overdue_rechecks = Rechecks()
+        self._expired: dict[str, _Expiry] = {}  # the overdue devices, including those with a fault
 
     @property
     def status(self) -> SourceStatus:
@@ -124,7 +138,8 @@ class StageDevices:
                 for record in update.records
             ]
             self.evicted += self.latest.update(records)
-        self._learned_s = None
+        self._record_count += len(update.records)
+        self._peers = None
         if len(self.latest.by_key) != key_count or self._rated_number < 0 or update.sent_s >= self._rating_due_s:
             self._find_invalid()
         self.find_overdue()
@@ -154,6 +169,7 @@ class StageDevices:
                 merged.append(replace(record, stored_s=max(record.stored_s, stored_s), cadence=cadence))
         if merged:
             self.evicted += self.latest.update([*merged, *reversed(current)])
+            self._begin_epoch()
         self._rated_number = -1
 
     def _find_invalid(self) -> None:
@@ -184,6 +200,14 @@ class StageDevices:
         known, numeric = self.numeric.get(record.key, frozenset()), numeric_fields(record.value)
         if not numeric <= known and len(numeric := numeric | known) <= READINGS_MAX:
             self.numeric[record.key] = shared.setdefault(numeric, numeric)
+            self._gained_numeric.append(record.key)
+            if len(self._gained_numeric) > 2 * len(self.latest.by_key):
+                self._begin_epoch()
+
+    def _begin_epoch(self) -> None:
+        self._epoch = object()
+        self._gained_numeric = []
+        self._peers = None
 
     def remove(self, key: str) -> None:
         """Forget a device."""
@@ -191,6 +215,7 @@ class StageDevices:
             self.latest.remove(record)
         self.invalid = self.invalid - {key}
         self.numeric.pop(key, None)
+        self._begin_epoch()
         self.find_overdue()
 
     def quality(self, record: LatestRecord) -> Quality:
@@ -205,6 +230,76 @@ class StageDevices:
         """Including devices that do not respond, and whose failed polls a query drops."""
         unreachable = (key for key, fault in self.status.faults.items() if fault.is_unreachable)
         return dict.fromkeys((*self.latest.by_key, *unreachable))
+
+    def unreachable_keys(self) -> set[str]:
+        """The devices that do not respond."""
+        return {key for key, fault in self.status.faults.items() if fault.is_unreachable}
+
+    def keys_version(self) -> object:
+        """Changes whenever `device_keys` does."""
+        return self._epoch, self.evicted, len(self.latest.by_key), self.unreachable_keys()
+
+    def bookmark(self) -> Bookmark:
+        """The current position, for `changed_since`. Its basis has everything that applies to all devices."""
+        status = self.status
+        run = self.header.stream, status.started_s, self.lost_s, self.missing_since
+        source = status.is_exhaustive, status.reports_changes, status.may_drop_records, status.every_s, status.delay_s
+        basis = self._epoch, self.evicted, self.settings, run, source
+        return Bookmark(basis, self.header.after, self._record_count, len(self._gained_numeric))
+
+    def changed_since(self, bookmark: Bookmark) -> list[LatestRecord] | None:
+        """At least the records that are newer than a bookmark, newest first. None if any device may have changed."""
+        if bookmark.basis != self.bookmark().basis:
+            return None
+        newest, number = islice(reversed(self.latest), self._record_count - bookmark.record_count), bookmark.number
+        return list(takewhile(lambda record: record.number > number, newest))
+
+    def due(self, rechecks: Rechecks, now_s: float) -> Due:
+        """The devices that a reader must evaluate again, apart from those whose fault has changed."""
+        changed = self.changed_since(rechecks.bookmark) if now_s >= rechecks.checked_s else None
+        keys = set[str]()
+        if changed is None:
+            rechecks.clear()
+        else:
+            keys.update(self._gained_numeric[rechecks.bookmark.numeric_count :])
+        rechecks.bookmark = self.bookmark()
+        shapes, rule_limit_s = self.latest.by_key, self._shortest_rule_limit_s()
+        timely, deadlines_s = list[LatestRecord](), dict[str, float]()
+        records = list(self.latest) if changed is None else changed
+        for record, tolerated_s in zip(records, self._least_tolerated_s(records), strict=True):
+            deadline_s = record.stored_s - ROUNDING_S + (tolerated_s if tolerated_s < rule_limit_s else rule_limit_s)
+            if now_s < deadline_s and len(shapes[record.key]) == 1:  # a shortcut for `_rescheduled`
+                timely.append(record)
+                deadlines_s[record.key] = deadline_s
+            else:
+                keys.add(record.key)
+        rechecks.schedule(deadlines_s)
+        due = self._rescheduled(rechecks, keys | rechecks.take_expired(now_s), now_s)
+        return Due([*timely, *due.timely], due.others, is_all=changed is None)
+
+    def _rescheduled(self, rechecks: Rechecks, keys: set[str], now_s: float) -> Due:
+        """Give these devices new deadlines, and also those whose peers have changed."""
+        if rechecks.peer_dependent and rechecks.peers != self._learned_by_shape():
+            keys |= rechecks.peer_dependent
+        rule_limit_s = self._shortest_rule_limit_s()
+        timely, others, deadlines_s = list[LatestRecord](), set[str](), dict[str, float]()
+        for key in keys:
+            records = self.records(key)
+            stored_s = records[-1].stored_s
+            deadlines_s[key] = stored_s - ROUNDING_S + min(rule_limit_s, *self._least_tolerated_s(records))
+            if now_s < deadlines_s[key]:
+                timely.append(records[-1])
+                continue
+            others.add(key)
+            limits_s = self._tolerated_s(self._interval_s(records)), self._rule_limit_s(key) + TRANSIT_S
+            pending_s = [limit_s for limit_s in limits_s if now_s - stored_s <= limit_s]
+            deadlines_s[key] = stored_s - ROUNDING_S + min(pending_s, default=inf)
+        rechecks.schedule(deadlines_s)
+        rechecks.peer_dependent.update(key for key in others if self._may_be_provisional(self.records(key)))
+        if rechecks.peer_dependent:
+            rechecks.peers = self._learned_by_shape()
+        rechecks.checked_s = now_s
+        return Due(timely, others)
 
     def records(self, key: str) -> list[LatestRecord]:
         """A device's latest record of each shape, oldest first."""
@@ -242,6 +337,14 @@ class StageDevices:
         if (quality := self.quality(records[-1])) != "good":
             return DeviceHealth("bad", f"the latest reading has {quality} quality", interval_s)
         return DeviceHealth("good", "", interval_s)
+
+    def timely_state(self, newest: LatestRecord, now_s: float) -> DeviceState:
+        """A faster `health` without an outage, for a device in `Due.timely`."""
+        status = self.status
+        may_be_unconfirmed = newest.is_retained or newest.stored_s < status.started_s or newest.stored_s < self.lost_s
+        if may_be_unconfirmed or newest.key in status.faults:
+            return self.health(newest.key, "", now_s).state
+        return "good" if self.quality(newest) == "good" else "bad"
 
     def timing(self, key: str) -> Timing:
         """The kind of a device's signals."""
@@ -285,25 +388,41 @@ class StageDevices:
         trusts_learning = self.settings.alerts_by_learned_interval and not (declared_s or self.status.is_exhaustive)
         if self.header.status is None or not (declared_s > 0 or trusts_learning):
             return
-        candidates = set[str]()
-        for record in [record for record in self.latest if now_s - record.stored_s > TRANSIT_S]:
-            expected_s = declared_s or usual_interval_s(record.cadence) or first_estimate_s(record.cadence)
-            if expected_s and now_s - record.stored_s > expected_s + TRANSIT_S:
-                candidates.add(record.key)
+        self._find_expired(now_s)
         connected_s = max(self.status.connected_s, self._resumed_s)
         heard_s = next((record.stored_s for record in reversed(self.latest)), -inf)
-        for key in candidates.difference(self.status.faults):
+        faults = self.status.faults
+        for key, (tolerated_s, spread_until_s) in self._expired.items():
+            if key not in faults:
+                self.overdue[key] = now_s - connected_s > tolerated_s
+                if heard_s < spread_until_s:
+                    self.silent_together.add(key)
+        if len(self.silent_together) < SILENT_TOGETHER_MIN:
+            self.silent_together.clear()
+
+    def _find_expired(self, now_s: float) -> None:
+        """No record expires within `TRANSIT_S`, so the devices that always send sooner never need a deadline."""
+        rechecks = self._overdue_rechecks
+        changed = self.changed_since(rechecks.bookmark) if now_s >= rechecks.checked_s else None
+        if changed is None or any(now_s - item.stored_s > TRANSIT_S or item.is_retained for item in changed):
+            due = self.due(rechecks, now_s)
+        else:
+            expired = rechecks.take_expired(now_s).difference(map(attrgetter("key"), changed))
+            due = self._rescheduled(rechecks, expired, now_s)
+            due = due._replace(timely=[*due.timely, *changed])
+        if due.is_all:
+            self._expired = {}
+        for record in due.timely if self._expired else ():
+            self._expired.pop(record.key, None)
+        for key in due.others:
+            self._expired.pop(key, None)
             records = self.records(key)
             interval_s = self._interval_s(records)
             tolerated_s = self._tolerated_s(interval_s)
             if self._predates_run(records[-1]) or self._rule_limit_s(key) < inf:
                 continue  # it was removed from its list, or the rule reports it
             if now_s - records[-1].stored_s > tolerated_s:
-                self.overdue[key] = now_s - connected_s > tolerated_s
-                if heard_s < records[-1].stored_s + SILENT_SPREAD * interval_s:
-                    self.silent_together.add(key)
-        if len(self.silent_together) < SILENT_TOGETHER_MIN:
-            self.silent_together.clear()
+                self._expired[key] = _Expiry(tolerated_s, records[-1].stored_s + SILENT_SPREAD * interval_s)
 
     def _staleness(self, newest: LatestRecord, interval_s: float, now_s: float) -> str:
         if self._predates_run(newest):
@@ -344,25 +463,48 @@ class StageDevices:
                 return max(learned_s, status.every_s)
         return status.every_s or self._provisional_s(records)
 
+    def _least_tolerated_s(self, records: Sequence[LatestRecord]) -> list[float]:
+        """For each record, a lower bound of the tolerated silence if `_interval_s` follows it. It decodes nothing."""
+        if not self._learns_intervals:
+            return [self._tolerated_s(self._interval_s([]))] * len(records)
+        intervals_s = [usual_interval_s(record.cadence) or first_estimate_s(record.cadence) for record in records]
+        return [overdue_after_s(interval_s) if interval_s else inf for interval_s in intervals_s]
+
+    @property
+    def _learns_intervals(self) -> bool:
+        """Whether nothing but its records gives a device an interval."""
+        return not (self.settings.interval_s or self.status.reports_changes or self.status.every_s)
+
+    def _may_be_provisional(self, records: Sequence[LatestRecord]) -> bool:
+        are_estimated = (first_estimate_s(item.cadence) and not usual_interval_s(item.cadence) for item in records)
+        return self._learns_intervals and any(are_estimated)
+
     def _provisional_s(self, records: Sequence[LatestRecord]) -> float:
         """The peers of a device are those that send the same fields."""
         for record in reversed(records):
+            if not first_estimate_s(record.cadence):
+                continue
             interval_s = provisional_interval_s(record.cadence, self._learned_by_shape().get(record.shape, ()))
             if interval_s and not _is_switch(record):
                 return interval_s
         return 0.0
 
-    def _learned_by_shape(self) -> dict[int, set[float]]:
-        if self._learned_s is None:
-            self._learned_s = {}
-            for record in self.latest:
-                if interval_s := usual_interval_s(record.cadence):
-                    self._learned_s.setdefault(record.shape, set()).add(round(interval_s, 0))
-        return self._learned_s
+    def _learned_by_shape(self) -> PeerIntervals:
+        if self._peers is None:
+            if (changed := self.changed_since(self._learned.bookmark)) is None:
+                self._learned = LearnedIntervals()
+            self._learned.update(list(self.latest) if changed is None else changed)
+            self._learned.bookmark = self.bookmark()
+            self._peers = self._learned.by_shape
+        return self._peers
 
     def _rule_limit_s(self, key: str) -> float:
         """The silence after which a rule raises an alarm for the device."""
         return min((rule.silent_s for rule in self.silence_rules(key)), default=inf)
+
+    def _shortest_rule_limit_s(self) -> float:
+        """No rule makes a younger record stale."""
+        return min((rule.silent_s for rule in self.settings.silence_rules), default=inf) + TRANSIT_S
 
     def silence_rules(self, key: str) -> list[RuleSpec]:
         """The rules that report the silence of a device."""

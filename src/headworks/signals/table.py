@@ -18,11 +18,13 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.foundation import files
+from headworks.foundation.redact import Redactor
 from headworks.model.signals.device_readings import DeviceReceipt, DeviceUpdate, TopicMark
 from headworks.model.signals.devices import DeviceState, Labels
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import SHARED, StageSpec, without_topic_options
 from headworks.names import split_app, unit_of
+from headworks.signals.index import DeviceIndex
 from headworks.signals.labels import TopicLabels, topic_labels
 from headworks.signals.readings import readings_of
 from headworks.signals.states import DeviceHealth, StageDevices, StageSettings, reading_state
@@ -80,6 +82,8 @@ class DeviceTable:
         self._spec = PlatformSpec("", {})
         self._labels: dict[str, TopicLabels] = {}
         self._shared_topics: dict[str, str] = {}
+        self._indexes: dict[tuple[str, bool], DeviceIndex] = {}  # by stage, and whether it is redacted
+        self._digest: tuple[object, str] = (None, "")  # after the facts that it depends on
         self._is_changed = False
         self._saving = asyncio.Lock()
         self.needs_snapshot = asyncio.Event()  # it has something that the topics cannot restore, or not quickly
@@ -146,6 +150,7 @@ class DeviceTable:
             else:
                 del self.stages[name]
                 self._is_changed = True
+        self._indexes = {id: index for id, index in self._indexes.items() if id[0] in self.stages}
 
     def _follow_renames(self, spec: PlatformSpec) -> None:
         """A stage with `formerly` continues its session, so a device that reports only changes does not send again."""
@@ -208,6 +213,15 @@ class DeviceTable:
         """Why all devices of a stage are disconnected, if they are."""
         return self.stages[stage].outage(self.problem_of(stage), self.clock())
 
+    def index(self, name: str, redactor: Redactor | None) -> DeviceIndex:
+        """The index of a stage, with its current devices."""
+        stage, id = self.stages[name], (name, redactor is not None)
+        index = self._indexes.get(id)
+        if index is None or index.stage is not stage or _secrets(index.redactor) != _secrets(redactor):
+            index = self._indexes[id] = DeviceIndex(stage, redactor)
+        index.refresh_devices()
+        return index
+
     def topic_labels(self, topic: str) -> TopicLabels:
         """The origins of a topic's labels."""
         if topic not in self._labels:
@@ -218,11 +232,12 @@ class DeviceTable:
 
     def digest(self) -> str:
         """Changes with the devices and their configuration, but not with their readings. Empty without devices."""
-        keys = {name: sorted(stage.device_keys()) for name, stage in self.stages.items()}
-        if not any(keys.values()):
-            return ""
-        listed = msgspec.json.encode([keys, self._spec.digest], order="deterministic")
-        return blake2b(listed, digest_size=6).hexdigest()
+        facts = self._spec.digest, {name: stage.keys_version() for name, stage in self.stages.items()}
+        if facts != self._digest[0]:
+            keys = {name: sorted(stage.device_keys()) for name, stage in self.stages.items()}
+            listed = msgspec.json.encode([keys, self._spec.digest], order="deterministic")
+            self._digest = facts, blake2b(listed, digest_size=6).hexdigest() if any(keys.values()) else ""
+        return self._digest[1]
 
     def shared_topic(self, topic: str) -> str:
         """See `Device.shared_topic`."""
@@ -287,6 +302,10 @@ class DeviceTable:
             silence_rules=[rule for rule in rules if rule.silent_s and rule.notifies and not rule.by],
             has_summary_alert=unit.stage.edition < 2,
         )
+
+
+def _secrets(redactor: Redactor | None) -> tuple[str, ...]:
+    return redactor.secrets if redactor else ()
 
 
 def _position_name(name: str, spec: PlatformSpec) -> str:

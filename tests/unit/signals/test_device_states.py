@@ -6,6 +6,7 @@ import asyncio
 import json
 import math
 import random
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ import pytest
 from headworks.foundation.redact import Redactor
 from headworks.model.alarms.alerts import Alert, Problem
 from headworks.model.health.conditions import Condition, ConditionRegistry, Kind
-from headworks.model.signals.device_readings import DeviceFault, DeviceUpdate, SourceStatus
+from headworks.model.signals.device_readings import DeviceFault, DeviceUpdate, SourceStatus, TopicMark
 from headworks.records.event_order import RETAINED
 from headworks.signals.conditions import (
     LISTED_MAX,
@@ -24,8 +25,11 @@ from headworks.signals.conditions import (
     with_devices,
     with_only_device,
 )
+from headworks.signals.index import label_values, natural
+from headworks.signals.intervals import usual_interval_s
 from headworks.signals.last_seen import LastSeen
-from headworks.signals.search import Device, DeviceFilter, select
+from headworks.signals.search import Device, DeviceFilter, select, state_counts
+from headworks.signals.states import SILENT_SPREAD, SILENT_TOGETHER_MIN, StageDevices
 from headworks.signals.table import DeviceTable
 from headworks.stage.signals.feed import DeviceFeed, encoded
 from headworks.streams.log.record_batch import Record
@@ -441,3 +445,153 @@ def test_a_rule_on_silence_takes_over_the_acknowledgement(tmp_path: Path, patter
     assert silence_predecessors(plant.table, {dead.problem.about: dead}) == expected
     named = with_only_device(plant.table, {"rule:quiet": Problem("rule:quiet", "no records")})
     assert named["rule:quiet"].text == "no records" + "; affects oven-1" * has_one_device
+
+
+def plain_selection(table: DeviceTable, chosen: DeviceFilter, page: slice) -> tuple[Any, ...]:
+    """`select` without an index: it evaluates and sorts every device."""
+    hide = chosen.redactor.known if chosen.redactor else str
+    matches = []
+    for name, stage in table.stages.items():
+        topic = stage.header.topic
+        for key in stage.device_keys() if chosen.topic in ("", topic) else ():
+            labels = {label: hide(value) for label, value in stage.labels(key).items()}
+            is_good = bool(records := stage.records(key)) and stage.quality(records[-1]) == "good"
+            fits = chosen.key_matcher()(hide(key)) and chosen.fits((hide(key), topic, name), labels)
+            if fits and not (chosen.only_bad and is_good):
+                state = stage.health(key, table.outage(name), table.clock()).state
+                rank = chosen.order == "state" and state == "good", natural(hide(key)) if chosen.is_natural else ""
+                matches.append((rank, hide(key), topic, name, state, labels))
+    listed = [match[1:] for match in sorted(matches) if chosen.fits_state(match[4])]
+    labels_in_use = label_values(pair for match in matches for pair in match[5].items())
+    return listed[page], len(listed), state_counts(Counter(match[4] for match in matches)), labels_in_use
+
+
+def check_overdue(stage: StageDevices) -> None:
+    """Compare with an examination of every device."""
+    peers = dict[int, set[float]]()
+    for record in stage.latest:
+        if interval_s := usual_interval_s(record.cadence):
+            peers.setdefault(record.shape, set()).add(round(interval_s, 0))
+    assert {shape: intervals for shape, intervals in stage._learned_by_shape().items() if intervals} == peers
+    settings, now_s = stage.settings, stage.header.sent_s
+    is_watched = settings.interval_s > 0 or (settings.alerts_by_learned_interval and not stage.status.is_exhaustive)
+    keys = stage.collected_keys() - stage.status.faults.keys() if is_watched else set()
+    overdue = {key for key in keys if stage.is_overdue(key, now_s) and not stage.silence_rules(key)}
+    heard_s = next((record.stored_s for record in reversed(stage.latest)), 0.0)
+    together = {
+        key
+        for key in overdue
+        if heard_s < stage.records(key)[-1].stored_s + SILENT_SPREAD * stage.timing(key).interval_s
+    }
+    assert stage.overdue.keys() == overdue
+    assert stage.silent_together == (together if len(together) >= SILENT_TOGETHER_MIN else set())
+
+
+class RandomStage:
+    """A source whose devices send at their own intervals, fail, recover and change their labels."""
+
+    def __init__(self, plant: Plant, name: str, chance: random.Random, status: SourceStatus) -> None:
+        self.plant, self.name, self.chance, self.status = plant, name, chance, status
+        keys = [f"{prefix}{number}" for prefix in ("oven-", "Tank") for number in range(chance.randint(1, 14))]
+        self.intervals_s = {key: chance.choice((1, 4, 10, 10, 30)) for key in (*keys, "", "hunter22/a")}
+        self.due_s = {key: plant.now_s + chance.uniform(0, 200) for key in self.intervals_s}
+        self.start()
+
+    def start(self) -> None:
+        self.feed = DeviceFeed("readings" if self.name == STAGE else "other", "mqtt", {}, lambda: self.plant.now_s)
+        self.feed.mark = TopicMark({0: 0}, 1)
+        self.confirmed = 0
+
+    def message(self, key: str) -> Record:
+        chance = self.chance
+        unusual = [{"bar": None}, {"bar": "E-17"}, {"bar": 1}, {"volts": 2.5, "bar": "x"}, {"quality": "uncertain"}]
+        fields = chance.choice(unusual) if chance.random() < 0.1 else {"bar": chance.random()}
+        line = chance.choice((1, 2, "hunter22")) if chance.random() < 0.1 else len(key) % 2
+        headers = (RETAINED,) if chance.random() < 0.02 else ()
+        return Record(key.encode(), json.dumps({"line": line, **fields}).encode(), headers)
+
+    def step(self) -> None:
+        chance, now_s = self.chance, self.plant.now_s
+        if chance.random() < 0.01:
+            self.start()
+        if chance.random() < 0.01:
+            self.status = msgspec.structs.replace(self.status, connected_s=now_s)
+        if self.status.is_list and chance.random() < 0.2:
+            failed = chance.sample([*self.due_s, "absent"], chance.randint(0, 3))
+            faults = {key: chance.choice((DEAD, DeviceFault("exception 2"))) for key in failed}
+            self.status = msgspec.structs.replace(self.status, faults=faults)
+        self.feed.observe(self.status)
+        due = [key for key, due_s in self.due_s.items() if due_s <= now_s]
+        for key in due:
+            self.due_s[key] = now_s + (self.intervals_s[key] if chance.random() < 0.93 else chance.uniform(0, 150))
+        self.feed.add(list(map(self.message, due)))
+        if chance.random() < 0.8:
+            self.confirmed = self.plant.table.update(self.name, self.feed.update_after(self.confirmed))
+
+
+def random_filter(chance: random.Random) -> DeviceFilter:
+    choices: dict[str, tuple[Any, ...]] = {
+        "search": ("OVEN", "1", "line 1", "main/in", "hunt"),
+        "topic": ("readings",),
+        "keys": (["oven-1*"], ["Tank1", "oven-2", "none"], ["hunter22/a"], ["‹redacted›/a"]),
+        "only_bad": (True,),
+        "redactor": (Redactor(["hunter22"]), Redactor(["hunter22"]), Redactor(["other"])),
+        "labels": (["line=1"], ["line!=0"]),
+        "state": ("failed", "good", "stale", "disconnected"),
+    }
+    chosen = {name: chance.choice(values) for name, values in choices.items() if chance.random() < 0.15}
+    return DeviceFilter(order=chance.choice(("key", "natural", "state")), **chosen)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_the_index_agrees_with_an_evaluation_of_every_device(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    chance = random.Random(seed)
+    monkeypatch.setattr("headworks.signals.search.EVALUATED_MAX", 3)
+    monkeypatch.setattr("headworks.signals.index.MOVED_FRACTION_MAX", 0.2)
+    monkeypatch.setattr("headworks.model.signals.device_readings.RECORDS_MAX", chance.choice((30, 1000, 1000)))
+    rule = "alerts: {rules: {quiet: {topic: readings, silent_for: 15s, labels: line=1}}}"
+    plant = Plant(
+        tmp_path, ("", "device_interval: 5s", "", "device_interval: changes")[seed % 4], rule * (seed % 3 > 0)
+    )
+    stages = [
+        RandomStage(plant, STAGE, chance, POLLED if seed % 8 in (5, 6) else SourceStatus()),
+        RandomStage(plant, "main/other", chance, chance.choice((POLLED, SourceStatus()))),
+    ]
+    for _ in range(250):
+        plant.now_s += chance.choice((1, 1, 1, 2, 2, 2)) if chance.random() < 0.99 else 80
+        plant.problem = "" if chance.random() < 0.95 else "refused"
+        if chance.random() < 0.02:
+            plant.table.forget(chance.choice(list(stages[0].due_s)))
+        for stage in stages:
+            stage.step()
+        for devices in plant.table.stages.values():
+            check_overdue(devices)
+        if chance.random() < 0.7:
+            chosen, offset = random_filter(chance), chance.choice((0, chance.randrange(50)))
+            listed, *summary = select(plant.table, chosen, slice(offset, offset + 6))
+            rows = [(device.key, device.topic, device.stage, device.state, device.labels) for device in listed]
+            assert (rows, *summary) == plain_selection(plant.table, chosen, slice(offset, offset + 6))
+
+
+def test_pages_and_updates_examine_only_the_devices_that_have_changed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    plant, examined = Plant(tmp_path, "device_interval: 10s"), set[str]()
+    plant.after(0, **{f"dead-{number}": 1.5 for number in range(300)})
+    plant.after(60, **{f"live-{number}": 1.5 for number in range(300)})
+    select(plant.table, DeviceFilter(order="state"), slice(2))
+    for method, key_of in (("records", str), ("quality", lambda record: record.key)):
+        real = getattr(StageDevices, method)
+
+        def spy(stage: StageDevices, subject: Any, real: Any = real, key_of: Any = key_of) -> Any:
+            examined.add(key_of(subject))
+            return real(stage, subject)
+
+        monkeypatch.setattr(StageDevices, method, spy)
+    plant.after(5, **{"dead-7": 1.5})
+    selection = select(plant.table, DeviceFilter(order="state"), slice(298, 300))
+    assert [device.key for device in selection.devices] == ["dead-299", "dead-7"] and selection.states["stale"] == 299
+    assert [device.key for device in plant.devices(search="live-299")] == ["live-299"]
+    assert examined == {"dead-7", "dead-299", "live-299"}

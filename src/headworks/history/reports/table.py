@@ -19,7 +19,7 @@ from headworks.history.reports.cells import COUNTER_GUESSES, NoteKind, Totals
 from headworks.history.reports.periods import Cell, Grid
 from headworks.model.history.reports import KEY, SHIFT, ReportSpec
 from headworks.signals.grouping import Group
-from headworks.signals.search import natural
+from headworks.signals.index import natural
 
 VALUES_MAX = 2_000_000  # rows times measures
 IN_PROGRESS, GAP = "in progress", "gap in the history"

@@ -15,18 +15,8 @@ from headworks.model.cluster.merged_response import MergedResponse, int_paramete
 from headworks.model.label_selectors import device_selectors, fits_labels
 from headworks.model.signals.device_readings import BYTES_MAX, PATH, DeviceReceipt, DeviceUpdate
 from headworks.model.signals.devices import STATES, DeviceState, Labels
-from headworks.signals.search import (
-    FAILED,
-    Device,
-    DeviceFilter,
-    Order,
-    label_values,
-    natural,
-    redacted,
-    select,
-    sort_key,
-    state_counts,
-)
+from headworks.signals.index import label_values, natural, redacted
+from headworks.signals.search import FAILED, Device, DeviceFilter, Order, select, sort_key, state_counts
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.redacted import redactor_for
