@@ -20,6 +20,7 @@ from headworks.model.signals.validity import Recovery, Timing
 from headworks.model.stage.specs import SHARED
 from headworks.signals.collection_topics import TopicGraph
 from headworks.signals.intervals import TOLERANCE
+from headworks.signals.rechecks import Bookmark, PeerIntervals
 from headworks.signals.states import StageDevices
 
 SOURCES_MAX = 1000  # of one node
@@ -110,6 +111,7 @@ class CollectionRecorder:
         self._clock_offsets_ms = dict[str, int]()
         self._enrolled_ms = {name: source.spans[-1].end_ms for name, source in log.sources.items()}
         self._enrolments = dict[str, dict[str, Enrolment]]()  # the current one of each key
+        self._examined = dict[str, tuple[Bookmark, PeerIntervals]]()
         for source in log.sources.values():
             self._close(source, now_ms)
 
@@ -148,7 +150,7 @@ class CollectionRecorder:
                 self._close(source, now_ms)
 
     def enrol(self, stages: Mapping[str, StageDevices], graph: TopicGraph, now_ms: int) -> None:
-        """Record the devices and topics of each source. It examines every device, so call it about once a minute."""
+        """Record the devices and topics of each source. It examines each device that has sent, so call it rarely."""
         for stage_name, stage in stages.items():
             if (source := self.log.sources.get(_source_name(stage_name, stage))) is None:
                 continue
@@ -164,10 +166,11 @@ class CollectionRecorder:
         """A change is dated to the previous examination, so that it covers the first reading of a new device."""
         if source.name not in self._enrolments:
             self._enrolments[source.name] = _current(source.enrolments)
+            self._examined.pop(source.name, None)
         current, since_ms = self._enrolments[source.name], self._enrolled_ms[source.name]
         self._enrolled_ms[source.name] = now_ms
         changes, keys = defaultdict[tuple[int, Timing | None], list[str]](list), stage.collected_keys()
-        for key in keys:
+        for key in self._possibly_retimed(source.name, stage, keys):
             timing, known = stage.timing(key), current.get(key)
             if known is None or known.timing is None:
                 changes[max(since_ms, known.from_ms if known else 0), timing].append(key)
@@ -177,7 +180,7 @@ class CollectionRecorder:
             elif not _is_alike(timing, known.timing):
                 changes[max(known.from_ms, since_ms), timing].append(key)
         if source.is_open and stage.status.is_exhaustive and not stage.status.is_starting:
-            for key in (key for key, known in current.items() if known.timing is not None and key not in keys):
+            for key in (key for key in current.keys() - keys if current[key].timing is not None):
                 changes[max(current[key].from_ms, source.spans[-1].start_ms), None].append(key)
         for (from_ms, new_timing), changed in changes.items():
             entry = Enrolment(from_ms, new_timing, sorted(changed), self.log.next_revision(now_ms))
@@ -185,6 +188,14 @@ class CollectionRecorder:
             current.update(dict.fromkeys(changed, entry))
         if len(current) > ENROLLED_KEYS_MAX:
             del self._enrolments[source.name]
+
+    def _possibly_retimed(self, name: str, stage: StageDevices, keys: set[str]) -> set[str]:
+        """The timing of a device changes only with its records, with its peers, or with the whole source."""
+        bookmark, earlier_peers = self._examined.get(name, (Bookmark(), {}))
+        peers = stage.peer_intervals() if stage.learns_intervals else {}
+        self._examined[name] = stage.bookmark(), peers
+        changed = stage.changed_since(bookmark) if peers == earlier_peers else None
+        return keys if changed is None else keys.intersection(map(attrgetter("key"), changed))
 
     def _begin(self, name: str, span: Span, connection: str, now_ms: int) -> None:
         source = self.log.sources.setdefault(name, CollectingSource(name))
@@ -232,10 +243,20 @@ def _without_shortest(spans: list[Span]) -> list[Span]:
 
 
 def _newest(enrolments: list[Enrolment]) -> list[Enrolment]:
-    """The latest entries within half the limits. Older readings of the other keys then have an unknown kind."""
+    """The latest entries within half the limits. The current kinds of keys are kept rather than superseded ones.
+
+    Readings before a key's first remaining entry then have an unknown kind.
+    """
+    current = _current(enrolments)
+    superseded_left = max(ENROLLED_KEYS_MAX // 2 - len(current), ENROLLED_KEYS_MAX // 10)
     kept, count = list[Enrolment](), 0
-    for entry in reversed(enrolments[-ENROLMENTS_MAX // 2 :]):
-        if (count := count + len(entry.keys)) > ENROLLED_KEYS_MAX // 2:
+    for entry in reversed(enrolments):
+        current_keys = [key for key in entry.keys if current[key] is entry]
+        superseded_left -= len(entry.keys) - len(current_keys)
+        keys = entry.keys if superseded_left >= 0 else current_keys
+        count += len(keys)
+        if count > ENROLLED_KEYS_MAX // 2 or len(kept) == ENROLMENTS_MAX // 2:
             break
-        kept.append(entry)
+        if keys:
+            kept.append(replace(entry, keys=keys))
     return kept[::-1]

@@ -6,7 +6,8 @@ which then names the devices. Beyond `LISTED_MAX`, the failures of a stage form 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -14,7 +15,14 @@ from headworks.foundation.control_characters import escape_controls
 from headworks.model.alarms.alerts import Alert, Problem
 from headworks.model.alarms.rules import alarm_id
 from headworks.model.health.conditions import Condition, Kind
-from headworks.model.signals.devices import DeviceGroup, device_id, gateway_id, other_devices_id, split_device_id
+from headworks.model.signals.devices import (
+    NAMED_MAX,
+    DeviceGroup,
+    device_id,
+    gateway_id,
+    other_devices_id,
+    split_device_id,
+)
 from headworks.model.state import State
 from headworks.names import short, unit_of
 from headworks.signals.index import natural
@@ -23,6 +31,7 @@ from headworks.signals.table import DeviceTable
 
 LISTED_MAX = 20  # per stage
 GROUPED_MAX = 2000
+SORTED_MAX = 2000  # keys; the order of more comes from the stage's index
 OUTAGE_PREFIXES = ("", "hung", "stage", "stage-warning")  # of the IDs that can explain a stage's outage
 
 
@@ -36,9 +45,11 @@ def device_conditions(table: DeviceTable, alerts: Mapping[str, Alert]) -> Iterat
     for name, stage in table.stages.items():
         if table.outage(name):
             continue
-        failures = sorted((*_gateways(name, stage, alerts), *_devices(name, stage, alerts)), key=rank)
+        of_gateways = list(_gateways(table, name, alerts))
+        of_devices, device_count = _devices(table, name, alerts)
+        failures = _with_flood(name, sorted((*of_gateways, *of_devices), key=rank), len(of_gateways) + device_count)
         has_summary = stage.status.is_list and stage.settings.has_summary_alert
-        yield from (replace(condition, has_summary=has_summary) for condition in _with_flood(name, failures))
+        yield from (replace(condition, has_summary=has_summary) for condition in failures)
 
 
 def with_devices(table: DeviceTable, conditions: Iterable[Condition]) -> Iterator[Condition]:
@@ -48,9 +59,9 @@ def with_devices(table: DeviceTable, conditions: Iterable[Condition]) -> Iterato
         name = unit_of(subject)
         stage = table.stages.get(name) if prefix in OUTAGE_PREFIXES else None
         if stage is not None and (prefix == "hung" or table.outage(name)):
-            yield _naming(condition, stage, stage.device_keys())
+            yield _naming(condition, table, name, stage.device_keys())
         elif stage is not None and prefix == "stage-warning" and not stage.status.is_list:
-            yield _naming(condition, stage, stage.status.faults)
+            yield _naming(condition, table, name, stage.status.faults)
         else:
             yield condition
 
@@ -136,50 +147,90 @@ def _awaits_reading(stage: StageDevices, key: str, now_s: float) -> bool:
     return bool(stage.silence_rules(key)) and stage.is_overdue(key, now_s)
 
 
-def _with_flood(name: str, failures: Sequence[Condition]) -> Iterator[Condition]:
+def _with_flood(name: str, failures: Sequence[Condition], count: int) -> Iterator[Condition]:
     yield from failures[:LISTED_MAX]
     if others := failures[LISTED_MAX:]:
         id = other_devices_id(name)
-        yield _condition(name, id, f"further devices of {name} have failed, currently {len(others):,}")
+        yield _condition(name, id, f"further devices of {name} have failed, currently {count - LISTED_MAX:,}")
         yield from (replace(condition, group=id) for condition in others[:GROUPED_MAX])
 
 
-def _gateways(name: str, stage: StageDevices, alerts: Mapping[str, Alert]) -> Iterator[Condition]:
+def _gateways(table: DeviceTable, name: str, alerts: Mapping[str, Alert]) -> Iterator[Condition]:
+    stage = table.stages[name]
     faults, by_gateway = stage.status.faults, dict[str, list[str]]()
     for key, fault in faults.items():
         if fault.gateway:
             by_gateway.setdefault(fault.gateway, []).append(key)
     for address, keys in by_gateway.items():
-        yield _naming(_condition(name, gateway_id(name, address), faults[keys[0]].reason), stage, keys)
+        yield _naming(_condition(name, gateway_id(name, address), faults[keys[0]].reason), table, name, set(keys))
     id, silent = gateway_id(name, stage.header.source), stage.silent_together
     if any(stage.overdue[key] or id in alerts for key in silent):
-        yield _naming(_condition(name, id, f"{name} receives nothing from any device"), stage, silent)
+        yield _naming(_condition(name, id, f"{name} receives nothing from any device"), table, name, silent)
 
 
-def _devices(name: str, stage: StageDevices, alerts: Mapping[str, Alert]) -> Iterator[Condition]:
-    def failure(key: str, description: str, fix: str = "") -> Condition:
-        condition = _condition(name, device_id(name, key), f"device {key or short(name)} {description}")
-        return replace(condition, labels=stage.labels(key), fix=fix)
+def _devices(table: DeviceTable, name: str, alerts: Mapping[str, Alert]) -> tuple[list[Condition], int]:
+    """The conditions that may be listed or grouped, and the number of all failures."""
+    stage = table.stages[name]
+    prefix = device_id(name, "")
+    subjects = (split_device_id(id)[1] for id in alerts if id.startswith(prefix))
+    alerted = {key for key in subjects if device_id(name, key) in alerts}
 
-    for key, fault in stage.status.faults.items() if stage.status.is_list else ():
-        if (fault.is_confirmed and not fault.gateway) or device_id(name, key) in alerts:
-            yield failure(key, f"{'is disconnected' if fault.is_unreachable else 'has bad readings'}: {fault.reason}")
-    for key, is_confirmed in stage.overdue.items():
-        if (is_confirmed and key not in stage.silent_together) or device_id(name, key) in alerts:
-            reason = stage.health(key, "", stage.header.sent_s).reason
-            yield failure(key, f"is stale: {reason}", "check the device, or retire it if it was removed")
-    for key in stage.invalid:
-        is_reported_stale = key in stage.overdue and (stage.overdue[key] or device_id(name, key) in alerts)
-        if not (is_reported_stale or _silence_alarm(stage, key, alerts)):
-            yield failure(key, "has bad readings: its latest message is invalid", "check the sensor")
+    def faulty(key: str) -> tuple[str, str]:
+        fault = stage.status.faults[key]
+        return f"{'is disconnected' if fault.is_unreachable else 'has bad readings'}: {fault.reason}", ""
+
+    def stale(key: str) -> tuple[str, str]:
+        reason = stage.health(key, "", stage.header.sent_s).reason
+        return f"is stale: {reason}", "check the device, or retire it if it was removed"
+
+    def invalid(_: str) -> tuple[str, str]:
+        return "has bad readings: its latest message is invalid", "check the sensor"
+
+    faults = stage.status.faults if stage.status.is_list else {}
+    reported_faults = {key for key, fault in faults.items() if fault.is_confirmed and not fault.gateway}
+    confirmed = {key for key, is_confirmed in stage.overdue.items() if is_confirmed}
+    alerted_stale = alerted & stage.overdue.keys()
+    only_invalid = stage.invalid - confirmed - alerted_stale
+    if stage.settings.silence_rules:
+        only_invalid = {key for key in only_invalid if not _silence_alarm(stage, key, alerts)}
+    causes: dict[Callable[[str], tuple[str, str]], set[str]] = {
+        faulty: reported_faults | (alerted & faults.keys()),
+        stale: (confirmed - stage.silent_together) | alerted_stale,
+        invalid: only_invalid,
+    }
+    conditions = []
+    for describe, keys in causes.items():
+        for key in (keys & alerted).union(_first(table, name, keys - alerted, LISTED_MAX + GROUPED_MAX)):
+            description, fix = describe(key)
+            condition = _condition(name, device_id(name, key), f"device {key or short(name)} {description}")
+            conditions.append(replace(condition, labels=stage.labels(key), fix=fix))
+    return conditions, sum(map(len, causes.values()))
+
+
+def _first(table: DeviceTable, name: str, keys: Collection[str], count: int) -> list[str]:
+    """The first of some devices of a stage, in natural order. `keys` is a set or a dictionary."""
+    if len(keys) <= SORTED_MAX:
+        return sorted(keys, key=natural)[:count]
+    return list(islice(filter(keys.__contains__, table.index(name, None).keys(is_natural=True)), count))
+
+
+def _group(table: DeviceTable, name: str, keys: Collection[str]) -> DeviceGroup:
+    """Among many devices, one stands for all that have the same labels."""
+    named = [key for key in _first(table, name, keys, NAMED_MAX + 1) if key]
+    others: Iterable[str] = filter(None, keys)
+    if len(keys) > SORTED_MAX:
+        labels = table.index(name, None).labels
+        others = {labels.get(key): key for key in others}.values()
+    group = DeviceGroup.of({key: table.stages[name].labels(key) for key in (*named, *others)})
+    return replace(group, count=len(keys) - ("" in keys))
 
 
 def _condition(stage: str, id: str, text: str) -> Condition:
     return Condition(id, text, command="hw values devices --state failed", affects=(stage,), kind=Kind.DEVICE)
 
 
-def _naming(condition: Condition, stage: StageDevices, keys: Iterable[str]) -> Condition:
-    group = DeviceGroup.of({key: stage.labels(key) for key in sorted(keys, key=natural) if key})
+def _naming(condition: Condition, table: DeviceTable, name: str, keys: Collection[str]) -> Condition:
+    group = _group(table, name, keys)
     if not group.count:
         return condition
     text = condition.text

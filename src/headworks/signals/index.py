@@ -101,6 +101,7 @@ class DeviceIndex:
     def refresh_states(self, now_s: float) -> None:
         """Follow the stage's states. Call `refresh_devices` first."""
         stage, states = self.stage, self.states
+        gained_numeric = stage.gained_numeric_since(self._rechecks.bookmark)
         due = stage.due(self._rechecks, now_s)
         faults = stage.status.faults
         if due.is_all:
@@ -111,6 +112,7 @@ class DeviceIndex:
             due.others.update(self._unreachable - states.keys())
         self._faults = faults
         current = {record.key: stage.timely_state(record, now_s) for record in due.timely}
+        due.others.update(gained_numeric.difference(current))
         current |= {key: stage.health(key, "", now_s).state for key in due.others if key in self.labels}
         self._set_states({key: state for key, state in current.items() if states.get(key) != state})
 

@@ -28,7 +28,7 @@ from headworks.model.signals.validity import (
 from headworks.values.types import Scalar
 
 READINGS_MAX, SHAPES_MAX, DEPTH_MAX, TEXT_CHARS_MAX = 1000, 32, 5, 200  # of one device
-_METADATA = (*QUALITY_NAMES, "arrival_time", "source_time")
+_METADATA = frozenset({*QUALITY_NAMES, "arrival_time", "source_time"})
 # Fields about the device or the message, which a failed sensor keeps sending. In lower case.
 _DIAGNOSTICS = frozenset(
     {"battery", "id", "last_seen", "linkquality", "rssi", "seq", "snr", "time", "timestamp", "ts", "unit", "uptime"}
@@ -49,7 +49,11 @@ class DeviceReading(msgspec.Struct, frozen=True):
 
 def is_discrete(record: LatestRecord) -> bool:
     """Whether a record has only states, such as `true`, `1` or `"OPEN"`, and no measurement."""
-    return all(value in (None, 0, 1) or is_word(value) for _, value in _flattened(_parsed(record.value)[0]))
+    fields = _parsed(record.value)[0]
+    for value in fields.values():  # a shortcut for most measurements
+        if type(value) in _NUMBERS and value not in (0, 1):
+            return False
+    return all(value in (None, 0, 1) or is_word(value) for _, value in _flattened(fields))
 
 
 def is_word(value: Any) -> bool:
@@ -125,6 +129,8 @@ def _parsed(value: bytes) -> tuple[dict[str, Any], Any]:
         decoded = value.decode(errors="replace")
     if not isinstance(decoded, dict):
         return {"value": decoded}, None
+    if _METADATA.isdisjoint(decoded):
+        return decoded, None
     quality = declared_quality(decoded)
     for name in _METADATA:
         if isinstance(decoded.get(name), str | None):

@@ -12,7 +12,7 @@ Times are on the monotonic clock, which stages share with the system process.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase
 from itertools import islice, takewhile
 from math import inf
@@ -106,7 +106,7 @@ class StageDevices:
         self._record_count = 0
         self._gained_numeric: list[str] = []  # the devices whose `numeric` has grown during the epoch
         self._learned = LearnedIntervals()
-        self._peers: PeerIntervals | None = None  # the cache of `_learned_by_shape`
+        self._peers: PeerIntervals | None = None  # the cache of `peer_intervals`
         self._overdue_rechecks = Rechecks()
         self._expired: dict[str, _Expiry] = {}  # the overdue devices, including those with a fault
 
@@ -224,9 +224,12 @@ class StageDevices:
 
     def collected_keys(self) -> set[str]:
         """The devices that the source still reads. It excludes those that were removed from its list."""
-        return {record.key for record in self.latest if not self._predates_run(record)}
+        if not self.status.is_exhaustive:
+            return set(self.latest.by_key)
+        started_s = self.status.started_s
+        return {record.key for record in self.latest if record.stored_s >= started_s}
 
-    def device_keys(self) -> Iterable[str]:
+    def device_keys(self) -> Collection[str]:
         """Including devices that do not respond, and whose failed polls a query drops."""
         unreachable = (key for key, fault in self.status.faults.items() if fault.is_unreachable)
         return dict.fromkeys((*self.latest.by_key, *unreachable))
@@ -254,17 +257,18 @@ class StageDevices:
         newest, number = islice(reversed(self.latest), self._record_count - bookmark.record_count), bookmark.number
         return list(takewhile(lambda record: record.number > number, newest))
 
+    def gained_numeric_since(self, bookmark: Bookmark) -> set[str]:
+        """The devices with a further numeric field, which may change the quality of a record that has not changed."""
+        return set(self._gained_numeric[bookmark.numeric_count :])
+
     def due(self, rechecks: Rechecks, now_s: float) -> Due:
-        """The devices that a reader must evaluate again, apart from those whose fault has changed."""
+        """The devices that a reader must evaluate again, apart from those with another fault or numeric field."""
         changed = self.changed_since(rechecks.bookmark) if now_s >= rechecks.checked_s else None
-        keys = set[str]()
         if changed is None:
             rechecks.clear()
-        else:
-            keys.update(self._gained_numeric[rechecks.bookmark.numeric_count :])
         rechecks.bookmark = self.bookmark()
         shapes, rule_limit_s = self.latest.by_key, self._shortest_rule_limit_s()
-        timely, deadlines_s = list[LatestRecord](), dict[str, float]()
+        timely, keys, deadlines_s = list[LatestRecord](), set[str](), dict[str, float]()
         records = list(self.latest) if changed is None else changed
         for record, tolerated_s in zip(records, self._least_tolerated_s(records), strict=True):
             deadline_s = record.stored_s - ROUNDING_S + (tolerated_s if tolerated_s < rule_limit_s else rule_limit_s)
@@ -279,7 +283,7 @@ class StageDevices:
 
     def _rescheduled(self, rechecks: Rechecks, keys: set[str], now_s: float) -> Due:
         """Give these devices new deadlines, and also those whose peers have changed."""
-        if rechecks.peer_dependent and rechecks.peers != self._learned_by_shape():
+        if rechecks.peer_dependent and rechecks.peers != self.peer_intervals():
             keys |= rechecks.peer_dependent
         rule_limit_s = self._shortest_rule_limit_s()
         timely, others, deadlines_s = list[LatestRecord](), set[str](), dict[str, float]()
@@ -297,7 +301,7 @@ class StageDevices:
         rechecks.schedule(deadlines_s)
         rechecks.peer_dependent.update(key for key in others if self._may_be_provisional(self.records(key)))
         if rechecks.peer_dependent:
-            rechecks.peers = self._learned_by_shape()
+            rechecks.peers = self.peer_intervals()
         rechecks.checked_s = now_s
         return Due(timely, others)
 
@@ -351,9 +355,9 @@ class StageDevices:
         records = self.records(key)
         if interval_s := self._interval_s(records):
             return Timing("sampled", interval_s, self._tolerated_s(interval_s))
-        is_switch = bool(records) and all(map(_is_switch, records))
-        reports_changes = self.status.reports_changes and not self.status.may_drop_records
-        return ON_CHANGE if self.settings.interval_s < 0 or reports_changes or is_switch else UNKNOWN
+        if self.settings.interval_s < 0 or (self.status.reports_changes and not self.status.may_drop_records):
+            return ON_CHANGE
+        return ON_CHANGE if records and all(map(_is_switch, records)) else UNKNOWN
 
     def doubt(self, key: str, now_s: float) -> str:
         """Why a device that counts as good may have failed unnoticed."""
@@ -465,31 +469,32 @@ class StageDevices:
 
     def _least_tolerated_s(self, records: Sequence[LatestRecord]) -> list[float]:
         """For each record, a lower bound of the tolerated silence if `_interval_s` follows it. It decodes nothing."""
-        if not self._learns_intervals:
+        if not self.learns_intervals:
             return [self._tolerated_s(self._interval_s([]))] * len(records)
         intervals_s = [usual_interval_s(record.cadence) or first_estimate_s(record.cadence) for record in records]
         return [overdue_after_s(interval_s) if interval_s else inf for interval_s in intervals_s]
 
     @property
-    def _learns_intervals(self) -> bool:
+    def learns_intervals(self) -> bool:
         """Whether nothing but its records gives a device an interval."""
         return not (self.settings.interval_s or self.status.reports_changes or self.status.every_s)
 
     def _may_be_provisional(self, records: Sequence[LatestRecord]) -> bool:
         are_estimated = (first_estimate_s(item.cadence) and not usual_interval_s(item.cadence) for item in records)
-        return self._learns_intervals and any(are_estimated)
+        return self.learns_intervals and any(are_estimated)
 
     def _provisional_s(self, records: Sequence[LatestRecord]) -> float:
         """The peers of a device are those that send the same fields."""
         for record in reversed(records):
             if not first_estimate_s(record.cadence):
                 continue
-            interval_s = provisional_interval_s(record.cadence, self._learned_by_shape().get(record.shape, ()))
+            interval_s = provisional_interval_s(record.cadence, self.peer_intervals().get(record.shape, ()))
             if interval_s and not _is_switch(record):
                 return interval_s
         return 0.0
 
-    def _learned_by_shape(self) -> PeerIntervals:
+    def peer_intervals(self) -> PeerIntervals:
+        """The intervals that the devices have learned."""
         if self._peers is None:
             if (changed := self.changed_since(self._learned.bookmark)) is None:
                 self._learned = LearnedIntervals()

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.signals.spans import CollectingSources, Enrolment, Span
-from headworks.model.signals.validity import ON_CHANGE
+from headworks.model.signals.validity import ON_CHANGE, Timing
 from headworks.signals import collection_log
 from headworks.signals.collection_log import CollectionLog, CollectionRecorder
 from headworks.signals.collection_topics import TopicGraph
@@ -173,6 +173,14 @@ def test_the_limits_keep_the_newest_keys_and_sources(monkeypatch):
     log = CollectionLog({"main/in": growing, "old": replace(growing, name="old", spans=[Span(0, 5)])})
     log.prune()
     assert [*log.sources] == ["main/in"] and [entry.keys for entry in growing.enrolments] == [["3"], ["4"]]
+
+
+def test_devices_whose_interval_changes_often_do_not_displace_the_kind_of_a_steady_one(monkeypatch):
+    monkeypatch.setattr(collection_log, "ENROLLED_KEYS_MAX", 6)
+    changing = [Enrolment(at, Timing("sampled", at, 3 * at), ["restless"], at) for at in range(1, 7)]
+    full = replace(source((0, 9)), enrolments=[Enrolment(0, ON_CHANGE, ["restless", "steady"], 0), *changing])
+    CollectionLog({"main/in": full}).prune()
+    assert full.enrolments == [Enrolment(0, ON_CHANGE, ["steady"], 0), *changing[-2:]]
 
 
 def test_outages_reach_derived_topics(tmp_path):

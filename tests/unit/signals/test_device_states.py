@@ -472,7 +472,7 @@ def check_overdue(stage: StageDevices) -> None:
     for record in stage.latest:
         if interval_s := usual_interval_s(record.cadence):
             peers.setdefault(record.shape, set()).add(round(interval_s, 0))
-    assert {shape: intervals for shape, intervals in stage._learned_by_shape().items() if intervals} == peers
+    assert {shape: intervals for shape, intervals in stage.peer_intervals().items() if intervals} == peers
     settings, now_s = stage.settings, stage.header.sent_s
     is_watched = settings.interval_s > 0 or (settings.alerts_by_learned_interval and not stage.status.is_exhaustive)
     keys = stage.collected_keys() - stage.status.faults.keys() if is_watched else set()
@@ -595,3 +595,22 @@ def test_pages_and_updates_examine_only_the_devices_that_have_changed(
     assert [device.key for device in selection.devices] == ["dead-299", "dead-7"] and selection.states["stale"] == 299
     assert [device.key for device in plant.devices(search="live-299")] == ["live-299"]
     assert examined == {"dead-7", "dead-299", "live-299"}
+
+
+def test_a_large_failure_has_the_same_conditions_with_the_index(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("headworks.signals.conditions.GROUPED_MAX", 5)
+    plant, results = Plant(tmp_path, "device_interval: 10s"), []
+    plant.after(0, **{f"d{number}": {"line": number // 30, "bar": 1} for number in range(40)})
+    plant.after(60, **{"": 1})
+    alerts = {f"device:{STAGE}:d39": Alert(Problem(f"device:{STAGE}:d39", "stale"), 0, 0, 0)}
+    for sorted_max in (100, 3):
+        monkeypatch.setattr("headworks.signals.conditions.SORTED_MAX", sorted_max)
+        hung = with_devices(plant.table, [Condition(f"hung:{STAGE}", "in has hung")])
+        results.append([*device_conditions(plant.table, alerts), *hung])
+    assert results[0] == results[1]
+    *failures, outage = results[1]
+    assert [item.id.rpartition(":")[2] for item in failures[:3]] == ["d39", "d0", "d1"] and len(failures) == 26
+    assert failures[LISTED_MAX].text.endswith("currently 20") and outage.text.endswith("d18, d19 and 20 more")
+    assert outage.devices is not None and outage.devices.values == {"line": ("0", "1")}
