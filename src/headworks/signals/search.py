@@ -113,15 +113,15 @@ class _Position(NamedTuple):
 class _Run(NamedTuple):
     """The matches of one stage that have the same state, in order."""
 
+    topic: str
     stage: str
-    index: DeviceIndex
     state: DeviceState
     keys: Sequence[str]
     sort_key: Callable[[str], tuple[str, str]]
 
     def position(self, number: int) -> _Position:
         key = self.keys[number]
-        return _Position(self.sort_key(key), self.index.stage.header.topic, self.stage, key)
+        return _Position(self.sort_key(key), self.topic, self.stage, key)
 
 
 def select(table: DeviceTable, chosen: DeviceFilter, page: slice) -> Selection:
@@ -145,7 +145,7 @@ def select(table: DeviceTable, chosen: DeviceFilter, page: slice) -> Selection:
         else:
             by_state = _by_state(index, matches, chosen, now_s)
         position = index.sort_key(is_natural=chosen.is_natural)
-        runs += [_Run(name, index, state, keys, position) for state, keys in by_state.items() if keys]
+        runs += [_Run(stage.header.topic, name, state, keys, position) for state, keys in by_state.items() if keys]
     counts = Counter[str]()
     for run in runs:
         counts[run.state] += len(run.keys)

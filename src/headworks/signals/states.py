@@ -16,7 +16,7 @@ from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase
 from itertools import islice, takewhile
 from math import inf
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -117,7 +117,7 @@ class StageDevices:
     def apply(self, update: DeviceUpdate) -> None:
         """Store the next update of a stream."""
         after = update.records[-1].number if update.records else update.after
-        previous, key_count = self.header, len(self.latest.by_key)
+        previous, key_count, evicted = self.header, len(self.latest.by_key), self.evicted
         self.header = replace(update, after=after, records=[], restored=[], mark=update.mark or previous.mark)
         if update.stream != previous.stream:
             self.missing_since = self.missing_since or previous.mark
@@ -138,11 +138,19 @@ class StageDevices:
                 for record in update.records
             ]
             self.evicted += self.latest.update(records)
+        self._note_dropped(previous, has_evicted=self.evicted > evicted)
         self._record_count += len(update.records)
         self._peers = None
         if len(self.latest.by_key) != key_count or self._rated_number < 0 or update.sent_s >= self._rating_due_s:
             self._find_invalid()
         self.find_overdue()
+
+    def _note_dropped(self, previous: DeviceUpdate, *, has_evicted: bool) -> None:
+        """The table also has the devices of earlier runs, so it may reach a limit that the stage does not."""
+        own = {self.latest.evicting_limit: self.header.sent_s} if has_evicted else {}
+        if times := [*previous.dropped_s.items(), *own.items()]:
+            oldest_first = sorted([*times, *self.header.dropped_s.items()], key=itemgetter(1))
+            self.header = replace(self.header, dropped_s=dict(oldest_first))
 
     def _merge_restored(self, restored: Sequence[LatestRecord], mark: TopicMark) -> None:
         """Insert the records of earlier runs before those of the current one. They keep their learned intervals.

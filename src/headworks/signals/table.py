@@ -327,7 +327,7 @@ def _essentials(stage: StageDevices) -> object:
 def _before_reboot(update: _StoredStage) -> _StoredStage:
     """The monotonic clock has restarted, so the snapshot was taken before its origin."""
     records = [replace(record, stored_s=record.stored_s - update.sent_s) for record in update.records]
-    return replace(update, sent_s=0.0, records=records, lost_s=update.lost_s - update.sent_s)
+    return replace(update, sent_s=0.0, records=records, lost_s=update.lost_s - update.sent_s, dropped_s={})
 
 
 def _shared_topic_of(units: Iterable[UnitSpec], topic: str) -> str:

@@ -27,7 +27,7 @@ from headworks.values.types import Changes, Reading, SetResult, Value, matcher
 
 COPY_NAME = "values.json"
 SNAPSHOT_INTERVAL_S = 5.0
-NAMES_MAX = 100_000
+NAMES_MAX = 200_000
 WAITING_MAX = 10_000  # queued readings per watcher
 BATCH_MAX = 2_000  # values per call of `next`
 _ALWAYS_VALID = frozenset({float, bool, type(None)})
@@ -116,6 +116,7 @@ class Embedded:
         self._seq = copy.seq
         self._watches: set[WatchQueue] = set()
         self.on_change: list[Callable[[Sequence[Value], Sequence[str]], None]] = []  # new values, and forgotten names
+        self.refused_s: dict[str, float] = {}  # by writer: when the limit last refused it a name (monotonic)
         self._counts = {"readings": 0, "refused": 0, "copies": 0, "copy_errors": 0}
         self._copies = JournalWriter[None](self._write_snapshot, late_s=SNAPSHOT_INTERVAL_S)
         self._is_changed = False  # since the last snapshot began
@@ -136,6 +137,8 @@ class Embedded:
             value = values[name] = Value(name, given, at, reading.quality, by, seq)
             taken.append(value)
         self._seq = seq
+        if refused and _full_reason() in refused.values():
+            self.refused_s[by] = time.monotonic()
         self._counts["readings"] += len(taken)
         self._counts["refused"] += len(readings) - len(taken)
         for watch in self._watches:
@@ -150,7 +153,7 @@ class Embedded:
         if reason := value_fault(reading.name, reading.value):
             return reason
         is_full = reading.name not in self._values and len(self._values) >= NAMES_MAX
-        return f"the limit of {NAMES_MAX} names is reached" if is_full else ""
+        return _full_reason() if is_full else ""
 
     async def get(self, names: Sequence[str]) -> list[Value]:
         return [self._values[name] for name in names if name in self._values]
@@ -168,6 +171,7 @@ class Embedded:
     async def forget(self, names: Sequence[str]) -> int:
         removed = [name for name in names if self._values.pop(name, None) is not None]
         if removed:
+            self.refused_s.clear()
             self._seq += 1
             self._changed()
             for call in self.on_change:
@@ -199,6 +203,10 @@ class Embedded:
             watch.end()
         self._snapshot_task.cancel()
         await asyncio.to_thread(self._copies.close)
+
+
+def _full_reason() -> str:
+    return f"the limit of {NAMES_MAX} names is reached"
 
 
 def write(path: Path, copy: Copy) -> None:

@@ -14,6 +14,7 @@ from headworks.foundation.redact import MARK, Redactor
 from headworks.model.signals.device_readings import LatestRecord, LatestRecords
 from headworks.model.specs import PlatformSpec
 from headworks.records.event_order import RETAINED
+from headworks.signals.limits import LASTS_S, device_limit_conditions
 from headworks.signals.search import Device, DeviceFilter, select
 from headworks.signals.table import DeviceTable
 from headworks.stage.signals.feed import DeviceFeed
@@ -160,6 +161,38 @@ def test_a_feed_takes_the_last_reading_of_each_kind_from_a_batch() -> None:
             assert value and len(value) < 100 and len(item.key) < 100
             fields = (key or b"").decode(errors="replace"), shape_of(key, value), value, time_ms, item.number, 1.0
             assert item == LatestRecord(*fields, is_retained=bool(headers))
+
+
+@pytest.mark.parametrize("place", ["stage", "table"])
+@pytest.mark.parametrize(("limit", "size", "named"), [("RECORDS_MAX", 2, "120,000"), ("BYTES_MAX", 4, "32 MiB")])
+def test_an_eviction_is_a_condition_that_survives_restarts_and_ends(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str, limit: str, size: int, named: str
+) -> None:
+    monkeypatch.setattr(f"headworks.model.signals.device_readings.{limit}", size)
+    feed, table = filled(tmp_path, ("a", b"1"), ("b", b"1"))
+    assert not list(device_limit_conditions(table))
+    if place == "stage":
+        feed, table = filled(tmp_path, ("a", b"1"), ("b", b"1"), ("c", b"1"))
+    else:
+        (feed := DeviceFeed("readings", "mqtt", {})).add([Record(b"c", b"1")])
+        table.update("main/in", feed.update_after(0))
+    assert table.evicted == (place == "table")
+    (restarted := DeviceTable(tmp_path, lambda _: "")).restore(table.snapshot())
+    restarted.update("main/in", DeviceFeed("readings", "mqtt", {}).update_after(0))
+    (condition,) = device_limit_conditions(restarted)
+    assert condition.id == "stage-limit:main/in" and named in condition.text and "several stages" in condition.fix
+    restarted.clock = lambda: table.clock() + LASTS_S
+    assert not list(device_limit_conditions(restarted))
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "count"),
+    [("a", b"1" * 70_000, 1), ("a" * 1001, b"1", 1), ("a", b"", 0)],
+    ids=["value", "key", "empty"],
+)
+def test_an_oversized_record_is_a_condition(tmp_path: Path, key: str, value: bytes, count: int) -> None:
+    _, table = filled(tmp_path, (key, value), ("b", b"1"))
+    assert keys(table) == ["b"] and ["64 KiB" in item.text for item in device_limit_conditions(table)] == [True] * count
 
 
 def test_secrets_are_removed_before_searching_and_truncating(tmp_path: Path) -> None:

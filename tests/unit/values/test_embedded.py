@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from headworks.signals.limits import LASTS_S, value_limit_conditions
 from headworks.values import Reading, embedded, open_values
 
 
@@ -34,9 +35,14 @@ def test_existing_names_stay_writable_at_the_name_limit(tmp_path: Path, monkeypa
 
     async def body() -> None:
         values = await open_values(tmp_path)
-        written = await values.set([Reading(name, 1) for name in "abcd"], "")
+        written = await values.set([Reading(name, 1) for name in "abcd"], "main/in")
         assert written.taken == 3 and "3 names" in written.refused["d"]
         assert (await values.set([Reading("a", 2)], "")).taken == 1
+        now_s = values.refused_s["main/in"]
+        assert [item.id for item in value_limit_conditions(values.refused_s, now_s)] == ["values-limit:main/in"]
+        assert not list(value_limit_conditions(values.refused_s, now_s + LASTS_S + 1))
+        await values.forget(["a"])
+        assert not list(value_limit_conditions(values.refused_s, now_s))
         await values.close()
 
     asyncio.run(body())

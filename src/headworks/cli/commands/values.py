@@ -45,7 +45,7 @@ MOVES_MAX = 2000
 TRIES = 5
 QUALITY_COLOURS = {"uncertain": "yellow", "bad": "red", "stale": "yellow", "disconnected": "red"}
 STATES_EVERY_S = 2.0  # a device fails without sending a reading
-DEVICES_MAX, READINGS_SHOWN = 50_000, 4
+DEVICES_MAX, READINGS_SHOWN = 200_000, 4
 _NUMBER = re.compile(r"[+-]?(?:\d+\.?\d*|\.\d+)", re.ASCII)
 _DECIMAL_COMMA = re.compile(r"[+-]?\d+,\d+", re.ASCII)
 

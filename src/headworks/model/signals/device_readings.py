@@ -19,6 +19,7 @@ from headworks.model.signals.validity import Recovery
 PATH = "/v1/self/stage/devices"
 RECORDS_MAX, BYTES_MAX = 120_000, 32 << 20  # of one stage
 RECORD_BYTES_MAX, KEY_BYTES_MAX = 64 << 10, 1000
+RECORDS_LIMIT, BYTES_LIMIT, SIZE_LIMIT = "records", "bytes", "size"  # the names of these three limits
 HEARTBEAT_S = 10.0  # the longest time between updates
 FROZEN_S = 2.5 * HEARTBEAT_S  # a stage that is silent for longer has not been collecting
 CONNECTING, STOPPED = "the source has not connected yet", "the stage is not running"  # outages
@@ -102,6 +103,7 @@ class DeviceUpdate(msgspec.Struct, frozen=True):
     sent_s: float = 0.0  # on the monotonic clock
     mark: TopicMark | None = None
     restored: list[LatestRecord] | None = []  # those after `missing_since`; None until the stage has read them
+    dropped_s: dict[str, float] = {}  # by limit: when it last dropped a record
 
 
 class DeviceReceipt(msgspec.Struct, frozen=True):
@@ -126,6 +128,7 @@ class LatestRecords:
         self._records: dict[_Identity, LatestRecord] = {}
         self._usual_shapes = (0,)  # only that of the first record
         self.size_bytes = 0
+        self.evicting_limit = ""  # of the last eviction
         self.by_key: dict[str, tuple[int, ...]] = {}  # the shapes, oldest first
 
     def __iter__(self) -> Iterator[LatestRecord]:
@@ -166,6 +169,7 @@ class LatestRecords:
                 self._add(identity, record)
         count = len(self._records)
         while len(self._records) > RECORDS_MAX or self.size_bytes > BYTES_MAX:
+            self.evicting_limit = RECORDS_LIMIT if len(self._records) > RECORDS_MAX else BYTES_LIMIT
             for record in list(islice(self, count // 100 + 1)):
                 self.remove(record)
         return count - len(self._records)

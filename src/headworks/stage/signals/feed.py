@@ -25,6 +25,7 @@ from headworks.model.signals.device_readings import (
     PATH,
     RECORD_BYTES_MAX,
     RECORDS_MAX,
+    SIZE_LIMIT,
     STOPPED,
     Cadence,
     DeviceReceipt,
@@ -111,9 +112,16 @@ class DeviceFeed:
         self._number += len(records)
         self._active_at = now_s = self._clock()
         if records:
-            latest = self._newest(_Columns.of(Frame.of(records), first_number), now_s)
+            columns = _Columns.of(Frame.of(records), first_number)
+            if len(columns.keys) < len(records) and any(item.value and not _is_reading(item) for item in records):
+                self._note_dropped(SIZE_LIMIT, now_s)
+            latest = self._newest(columns, now_s)
             with self._lock:
-                self._latest.update(latest)
+                if self._latest.update(latest):
+                    self._note_dropped(self._latest.evicting_limit, now_s)
+
+    def _note_dropped(self, limit: str, now_s: float) -> None:
+        self._template = replace(self._template, dropped_s=self._template.dropped_s | {limit: now_s})
 
     def _newest(self, columns: _Columns, now_s: float) -> list[LatestRecord]:
         """The last live and the last retained record of each key and shape, in their order."""

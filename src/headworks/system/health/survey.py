@@ -30,6 +30,7 @@ from headworks.model.signals.devices import DEVICE, GATEWAY
 from headworks.model.stage.specs import TargetState
 from headworks.model.state import State
 from headworks.signals.conditions import device_conditions, device_resolution, with_devices
+from headworks.signals.limits import device_limit_conditions, value_limit_conditions
 from headworks.system.alarms import rule_conditions
 from headworks.system.context import SystemContext
 from headworks.system.health.monitor import HealthMonitor
@@ -150,6 +151,9 @@ class ConditionSurvey:
         of_stages = self._stages.examine(state, targets, snapshot.now)
         registry.set("stage targets", with_devices(devices, of_stages), limit=SUBJECTS_MAX)
         registry.set("devices", device_conditions(devices, state.alerts), limit=SUBJECTS_MAX)
+        registry.set("device limits", device_limit_conditions(devices), limit=SUBJECTS_MAX)
+        refused_s = {by: at for by, at in context.unit_data.values.refused_s.items() if by in state.instances}
+        registry.set("value limits", value_limit_conditions(refused_s, time.monotonic()))
         registry.set("rules", rule_conditions.rule_conditions(state, targets, devices.labels_of), limit=SUBJECTS_MAX)
         registry.set("own processes", _own_conditions(snapshot))
         registry.set("nodes", nodes.cluster_conditions(context.nodes), limit=SUBJECTS_MAX)

@@ -23,7 +23,7 @@ from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import content, number, unit_of
 from headworks.values import SetResult
 
-PAGE, PAGE_MAX, OFFSET_MAX = 100, 50_000, 1_000_000
+PAGE, PAGE_MAX, OFFSET_MAX = 100, 200_000, 1_000_000
 
 
 class Devices(MergedResponse, frozen=True):
