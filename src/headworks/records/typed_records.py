@@ -20,7 +20,7 @@ from functools import lru_cache
 from math import inf
 from operator import attrgetter
 from types import MappingProxyType
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -35,6 +35,7 @@ CACHED_HEADERS_MAX, CACHED_DECODERS_MAX = 500, 32
 _SCALAR = str | int | float | bool | None
 _C_LITERAL = re.compile(rb'"(?:[^"\\]|\\.)*+"?|(-?\b(?:nan|ovf)\b)|(-?)\b(inf(?:inity)?)\b', re.IGNORECASE | re.DOTALL)
 DOUBLE_DIGITS = 15  # a double preserves any number with this many digits
+_NUMBER_SHAPES = bytes.maketrans(b"123456789.E", b"0000000000e")
 _NUMERALS = bytes.maketrans(b"123456789.E", b"0000000000e")
 _LONG_NUMBER, _TINY_NUMBER = b"0" * (DOUBLE_DIGITS + 1), b"e-000"  # after `_NUMERALS`
 
@@ -140,38 +141,51 @@ def decode_columns(values: Sequence[Any], sample: Mapping[str, Any], names: Sequ
     is standard JSON with exactly the fields of `sample`.
     """
     exact = frozenset([*names, *(name for name, value in sample.items() if type(value) in (dict, list))])
+    return _decoded_columns(values, _StructShape(tuple(sample), exact), names)
+
+
+def decode_sparse_columns(values: Sequence[Any], fields: Sequence[str], names: Sequence[str]) -> list[list[Any]] | None:
+    """Like `decode_columns`, for many values that each have any subset of `fields`. A missing field is None."""
+    try:
+        shapes = b"".join(values).translate(_NUMBER_SHAPES)
+    except TypeError:  # a tombstone
+        return None
+    if len(fields) * len(values) > len(shapes):  # each missing field takes memory too
+        return None
+    has_short_fractions = b"0" * (DOUBLE_DIGITS + 2) not in shapes and b"0e" not in shapes
+    shape = _StructShape(tuple(fields), frozenset(names), is_sparse=True, has_short_fractions=has_short_fractions)
+    return _decoded_columns(values, shape, names)
+
+
+class _StructShape(NamedTuple):
+    """The fields that are not `exact` are validated, but their fractions skip `_fraction`.
+
+    `has_short_fractions`: no number has an exponent or over `DOUBLE_DIGITS` digits, so `_fraction` equals `float`.
+    """
+
+    fields: tuple[str, ...]
+    exact: frozenset[str]
+    is_sparse: bool = False
+    has_short_fractions: bool = False
+
+
+def _decoded_columns(values: Sequence[Any], shape: _StructShape, names: Sequence[str]) -> list[list[Any]] | None:
     try:
         if max(map(len, values)) > 2 * DEPTH_MAX and any(v.count(b"{") + v.count(b"[") > DEPTH_MAX for v in values):
             return None
-        rows = _decode_rows(values, fields := tuple(sample), exact)
+        rows = list(map(_struct_decoder(shape), values))
     except (msgspec.DecodeError, TypeError, ValueError, ArithmeticError, RecursionError):
         return None
-    return [list(map(attrgetter(f"field_{fields.index(name)}"), rows)) for name in names]
-
-
-def _decode_rows(values: Sequence[bytes], fields: tuple[str, ...], exact: frozenset[str]) -> list[Any]:
-    """`_fraction` costs more than all the rest, and returns a double unless that would lose digits.
-
-    It loses none if no number is long or tiny, or if the doubles encode to the same text again.
-    """
-    decode_doubles, decode_fractions = _struct_decoders(fields, exact)
-    text = b"\n".join(values)
-    numerals = text.translate(_NUMERALS)
-    if not exact or (_LONG_NUMBER not in numerals and _TINY_NUMBER not in numerals):
-        return list(map(decode_doubles, values))
-    is_canonical = text.startswith(_encode(decode_doubles(values[0])))  # otherwise the attempt would be wasted
-    if is_canonical and _encode_lines(rows := list(map(decode_doubles, values)))[:-1] == text:
-        return rows
-    return list(map(decode_fractions, values))
+    return [list(map(attrgetter(f"field_{shape.fields.index(name)}"), rows)) for name in names]
 
 
 @lru_cache(maxsize=CACHED_DECODERS_MAX)
-def _struct_decoders(fields: tuple[str, ...], exact: frozenset[str]) -> tuple[Callable[[bytes], Any], ...]:
-    """One without `_fraction`, and one that applies it to the `exact` fields. The others are only validated."""
-    names = {f"field_{index}": name for index, name in enumerate(fields)}
-    types: list[Any] = [(attribute, Any if name in exact else _SCALAR) for attribute, name in names.items()]
+def _struct_decoder(shape: _StructShape) -> Callable[[bytes], Any]:
+    names = {f"field_{index}": name for index, name in enumerate(shape.fields)}
+    inexact, default = (_SCALAR | list[Any] | dict[str, Any], None) if shape.is_sparse else (_SCALAR, msgspec.NODEFAULT)
+    types: list[Any] = [(field, Any if name in shape.exact else inexact, default) for field, name in names.items()]
     row = msgspec.defstruct("Row", types, rename=names, forbid_unknown_fields=True, gc=False)
-    return msgspec.json.Decoder(row).decode, msgspec.json.Decoder(row, float_hook=_fraction).decode
+    return msgspec.json.Decoder(row, float_hook=None if shape.has_short_fractions else _fraction).decode
 
 
 def repaired_json(value: bytes, quote: bytes = b"") -> bytes:

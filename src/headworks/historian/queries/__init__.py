@@ -1,7 +1,7 @@
 """`hw query`: SQL over topics and Parquet targets, run by DuckDB in the command's process.
 
 engine.py      runs the statement
-scan.py        derives the needed records from the statement
+scan.py        derives the needed records and columns from the statement
 tables.py      resolves table names, and provides each table as local Parquet files
 conversion.py  converts the records of a topic, which `history/topic_chunks.py` reads
 cache.py       stores converted records for later queries

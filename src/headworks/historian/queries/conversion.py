@@ -5,6 +5,10 @@ come from all records read, whereas DuckDB's JSON reader would round values that
 
 The conversion of a chunk is a pure function of its records, the time range, the topic's schema, the columns of the
 chunks before it, and the installed code. The cache key covers all of these, so a cached result equals a fresh one.
+
+Most groups of records add no column and change no type. Of those, only the columns that the query uses are converted.
+The inferred type of an omitted column can then be outdated, so that column must not be read. The cache entry lists
+the omitted columns, and a query that needs one of them replaces the entry with a complete one.
 """
 
 from __future__ import annotations
@@ -13,10 +17,12 @@ import gc
 import hashlib
 import os
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Set
 from decimal import Decimal
-from functools import cache
+from functools import cache, partial
+from operator import itemgetter
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pyarrow as pa
@@ -26,19 +32,25 @@ from headworks.errors import Refused
 from headworks.historian.queries.cache import QueryCache
 from headworks.historian.queries.scan import ALL_TIME
 from headworks.history.files.column_values import ColumnValues
-from headworks.history.files.parquet_columns import Columns, ColumnState
+from headworks.history.files.odd_values import SUFFIX
+from headworks.history.files.parquet_columns import TIME, Columns, ColumnState, _column, key_column
 from headworks.history.topic_chunks import CHUNK_OFFSETS, Chunk, TopicPart, chunks_in
 from headworks.host import installed_code
-from headworks.model.records.field_types import FieldType
+from headworks.model.records.field_types import TEXT, FieldType
 from headworks.model.specs import TopicSchema
 from headworks.operations.topics.as_read import TopicReader
 from headworks.records.sql.rows import plain_value
+from headworks.records.sql.statements import METADATA_COLUMNS
+from headworks.records.typed_records import declared_types, decode_sparse_columns
 from headworks.stage.transforms.decoding import avro_decoder, with_schema_types
 from headworks.streams.client.interface import KafkaClient
-from headworks.streams.log.record_batch import Record
+from headworks.streams.log.record_batch import Fields, Record
 
 GROUP_RECORDS_MAX, GROUP_BYTES_MAX = CHUNK_OFFSETS + 8192, 8 << 20  # converted at once
 _CODE = ("historian/queries", "history", "model", "operations/topics", "records", "signals", "stage", "streams")
+_NUMBERS = frozenset({int, float, Decimal})
+_key_of, _value_of, _headers_of, _time_of = map(itemgetter, range(4))
+_as_record = partial(tuple.__new__, Record)
 _VOLATILE = re.compile(r"random|now|current_|localtime|(date|time|day|epoch)\s*\(\s*\)|strftime", re.IGNORECASE)
 
 
@@ -54,12 +66,13 @@ class _Inferred(msgspec.Struct):
 
 
 class _Converted(msgspec.Struct):
-    """The result for one chunk. `unparsed`: how many of its `rows` have no fields."""
+    """The result for one chunk. `unparsed`: how many of its `rows` have no fields. `omitted` is case-folded."""
 
     files: list[bytes]
     rows: int
     unparsed: int
     inferred: _Inferred
+    omitted: frozenset[str]
 
 
 class _ObservedColumns(Columns):
@@ -71,6 +84,7 @@ class _ObservedColumns(Columns):
         self._columns, self._spellings = dict(inferred.columns), dict(inferred.spellings)
         self._odd_columns = dict(inferred.odd_columns)
         self.numeric, self.unparsed, self.placeholders = set(inferred.numeric), 0, dict(inferred.placeholders)
+        self.omitted = set[str]()
 
     @classmethod
     def of(cls, schema: pa.Schema, edition: int) -> _ObservedColumns:
@@ -85,7 +99,7 @@ class _ObservedColumns(Columns):
     def _table(self, records: Sequence[Record], decoded: ColumnValues) -> pa.Table:
         table = super()._table(records, decoded)
         for name in set(table.column_names[2:]) - self.numeric - {"headers"}:
-            if {*map(type, decoded.column(name))} & {int, float, Decimal}:
+            if {*map(type, decoded.column(name))} & _NUMBERS:
                 self.numeric.add(name)
         if "value" in table.column_names:
             self.unparsed += sum(
@@ -94,14 +108,84 @@ class _ObservedColumns(Columns):
             )
         return table
 
+    def partial_table(self, records: Sequence[Fields], used: Set[str]) -> pa.Table | None:
+        """The `key`, `time` and `used` columns of `table`. None if it would add a column or change a used one."""
+        if any(self._spellings.get(name.casefold()) != name for name in self._columns if name != "headers"):
+            return None  # two columns differ only in case
+        fields = {name: _field_of(name) for name in self._spellings.values() if name not in METADATA_COLUMNS}
+        declared = _declared_types(records, {field for name, field in fields.items() if name in self._columns})
+        if declared is None:
+            return None
+        names = [name for name in fields if name.casefold() in used or name not in self._columns]
+        values = list(map(_value_of, records))
+        if (columns := decode_sparse_columns(values, [*fields.values()], [fields[name] for name in names])) is None:
+            return None
+        arrays = {"key": _key_column(records), "time": pa.array(list(map(_time_of, records)), TIME)}
+        for name, column in zip(names, columns, strict=True):
+            if name not in self._columns:  # the field has always been null
+                if column.count(None) < len(column):
+                    return None
+            elif (array := self._unchanged_column(name, column, declared.get(fields[name]))) is not None:
+                arrays[name] = array
+            else:
+                return None
+        self.omitted |= {"headers", *(name.casefold() for name in self._columns if name not in arrays)}
+        schema = self.schema
+        return pa.Table.from_arrays(list(arrays.values()), schema=pa.schema(map(schema.field, arrays)))
+
+    def _unchanged_column(self, name: str, values: list[Any], declared: FieldType | None) -> pa.Array | None:
+        """None if the values would change anything that has been inferred about the column."""
+        before = self._columns[name]
+        kinds = {*map(type, values)}
+        if kinds & _NUMBERS and name not in self.numeric:
+            return None
+        if str in kinds and declared is None and before.type != TEXT:
+            if name not in self.placeholders:
+                return None
+            values = self._without_placeholders(name, values)
+        column = _column(values, before, declared)
+        return column[0] if column and column[1] == before else None
+
+
+def _declared_types(records: Sequence[Fields], fields: Set[str]) -> dict[str, FieldType] | None:
+    """None if the records disagree, or declare another field or a type for which fractions are decoded differently."""
+    declared = dict[str, FieldType]()
+    for headers in set(map(_headers_of, records)):
+        for field, field_type in declared_types(Record(headers=headers)).items():
+            is_decoded_differently = field_type.kind in ("json", "decimal")
+            if is_decoded_differently or field not in fields or declared.setdefault(field, field_type) != field_type:
+                return None
+    return declared
+
+
+def _key_column(records: Sequence[Fields]) -> pa.Array:
+    keys = list(map(_key_of, records))
+    try:
+        return pa.array(keys, pa.string())
+    except pa.ArrowInvalid:  # a key is not UTF-8
+        return key_column(keys)
+
+
+def _field_of(column: str) -> str:
+    """The usual field of a column. A field such as `time` has the column `value_time`."""
+    field = column.removeprefix("value_")
+    return field if field.casefold() in METADATA_COLUMNS else column
+
 
 class TopicConversion:
-    """Writes the records of one topic to files in a directory, which are listed in `paths`."""
+    """Writes the records of one topic to files in a directory, which are listed in `paths`.
 
-    def __init__(self, name: str, reader: TopicReader, directory: Path, query_cache: QueryCache) -> None:
+    With `used`, the case-folded names in a query, the files may lack other columns. Those are listed in `omitted`.
+    """
+
+    def __init__(
+        self, name: str, reader: TopicReader, directory: Path, query_cache: QueryCache, used: Set[str] | None = None
+    ) -> None:
         self._name, self._reader, self._directory, self._cache = name, reader, directory, query_cache
         self._avro, self._inferred = avro_decoder(os.environ), _Inferred()
         self.paths, self.rows, self.unparsed = list[Path](), 0, 0
+        self.omitted = set[str]()
+        self._used = None if used is None or any(map(_depends_on_other_columns, used)) else used
         gc.set_threshold(10 * GROUP_RECORDS_MAX)  # records have no cycles, and scanning them is expensive
 
     @property
@@ -146,20 +230,25 @@ class TopicConversion:
         key = _key(chunk.digest, period.start, period.stop - 1, self._name, schema, self._inferred, keys)
         is_pure = not self._avro and not (schema and _VOLATILE.search(" ".join(schema.convert.values())))
         if is_pure and (cached := self._cache.get(key)):
-            self._add(msgspec.msgpack.decode(cached, type=_Converted))
-            return
-        since, until = period.start, period.stop
-        records = (record for record in chunk.records() if since <= record.timestamp_ms < until)
-        if encoded := {key.encode() for key in keys}:  # a binary key has another text
-            records = (record for record in records if record.key in encoded or not (record.key or b"").isascii())
-        converted = self._convert(_groups(records))
+            converted = msgspec.msgpack.decode(cached, type=_Converted)
+            if not converted.omitted or (self._used is not None and self._used.isdisjoint(converted.omitted)):
+                self._add(converted)
+                return
+            self._used = None  # queries of this topic differ, so complete entries pay
+        batches = chunk.groups(records_min=1)
+        if period != ALL_TIME:
+            since, until = period.start, period.stop
+            batches = ([record for record in batch if since <= _time_of(record) < until] for batch in batches)
+        if encoded := {key.encode() for key in keys}:
+            batches = (_with_keys(batch, encoded) for batch in batches)
+        converted = self._convert(_groups(batches), self._used)
         if is_pure and chunk.is_cacheable and self._schema == schema:  # the reader follows changes of the schema
             self._cache.put(key, msgspec.msgpack.encode(converted))
         self._add(converted)
 
     def add_records(self, records: list[Record]) -> None:
         """Add one file, even if there are no records."""
-        self._add(self._convert([records]))
+        self._add(self._convert([records], used=None))
 
     def _times(self, chunk: Chunk) -> range:
         """Batch headers lack the oldest timestamp, so finding it unpacks the chunk."""
@@ -172,14 +261,17 @@ class TopicConversion:
         oldest_ms, newest_ms = msgspec.msgpack.decode(bounds)
         return range(oldest_ms, newest_ms + 1)
 
-    def _convert(self, groups: Iterable[list[Record]]) -> _Converted:
+    def _convert(self, groups: Iterable[Sequence[Fields]], used: Set[str] | None) -> _Converted:
         columns, files, rows = _ObservedColumns(self._inferred), [], 0
         for group in groups:
-            table = columns.table(list(map(self._decode, group)) if self._avro or self._schema else group)
+            records = list(map(self._decode, map(_as_record, group))) if self._avro or self._schema else group
+            table = None if used is None else columns.partial_table(records, used)
+            if table is None:
+                table = columns.table(list(map(_as_record, records)))
             pq.write_table(table, file := pa.BufferOutputStream(), use_dictionary=False, write_statistics=False)
             files.append(file.getvalue().to_pybytes())
             rows += len(group)
-        return _Converted(files, rows, columns.unparsed, columns.inferred)
+        return _Converted(files, rows, columns.unparsed, columns.inferred, frozenset(columns.omitted))
 
     def _decode(self, record: Record) -> Record:
         """Decode as a stage does. A failure ends the query, because skipping the record would falsify it."""
@@ -197,16 +289,34 @@ class TopicConversion:
         self._inferred = converted.inferred
         self.rows += converted.rows
         self.unparsed += converted.unparsed
+        self.omitted |= converted.omitted
 
 
-def _groups(records: Iterable[Record]) -> Iterator[list[Record]]:
-    group, size_bytes = list[Record](), 0
-    for record in records:
-        if len(group) >= GROUP_RECORDS_MAX or size_bytes >= GROUP_BYTES_MAX:
-            yield group
-            group, size_bytes = [], 0
-        group.append(record)
-        size_bytes += len(record.value or b"")
+def _depends_on_other_columns(name: str) -> bool:
+    """`headers` lists the invalid fields of a record, and `x_text` holds the odd values of `x`."""
+    return name == "headers" or SUFFIX in name
+
+
+def _with_keys(records: list[Fields], keys: Set[bytes]) -> list[Fields]:
+    """Also keeps binary keys, because they have another text."""
+    return [record for record in records if (key := _key_of(record)) in keys or not (key or b"").isascii()]
+
+
+def _groups(batches: Iterable[list[Fields]]) -> Iterator[list[Fields]]:
+    """A group ends with the record that reaches a limit, wherever the batches end."""
+    group, size_bytes = list[Fields](), 0
+    for batch in batches:
+        batch_bytes = sum(map(len, filter(None, map(_value_of, batch))))
+        if len(group) + len(batch) <= GROUP_RECORDS_MAX and size_bytes + batch_bytes < GROUP_BYTES_MAX:
+            group += batch
+            size_bytes += batch_bytes
+            continue
+        for record in batch:
+            if len(group) >= GROUP_RECORDS_MAX or size_bytes >= GROUP_BYTES_MAX:
+                yield group
+                group, size_bytes = [], 0
+            group.append(record)
+            size_bytes += len(_value_of(record) or b"")
     if group:
         yield group
 

@@ -16,7 +16,15 @@ import duckdb
 import pyarrow as pa
 
 from headworks.errors import Error, Refused
-from headworks.historian.queries.scan import ALL_TIME, expressions, narrowed, needed_keys, select_of, unqualified
+from headworks.historian.queries.scan import (
+    ALL_TIME,
+    expressions,
+    narrowed,
+    needed_keys,
+    select_of,
+    unqualified,
+    used_names,
+)
 from headworks.historian.queries.tables import Files, TableCatalog, stored_columns
 from headworks.historian.queries.time_zone import set_zone, zone_warning
 from headworks.history.files.parquet_columns import exact_type
@@ -53,6 +61,7 @@ def run(
     """Pass the result to `consume`, which must read all rows before it prints any, because reading can still fail.
 
     A narrowed scan can lack a column, or infer another type for it. If the statement fails, it gets a full scan.
+    Likewise, the error for an unknown name must suggest the columns that were omitted.
     With a `guard`, which must accept the topic or stage of each table, the statement can open no other files.
     """
     catalog.edition = zone.edition
@@ -62,8 +71,12 @@ def run(
             consume(result)
     except Refused as error:
         is_narrowed = catalog.scan != requested or catalog.has_skipped_keys
-        if not is_narrowed or not isinstance(error.__cause__, duckdb.Error):
+        cause = error.__cause__
+        may_lack_column = catalog.omitted and isinstance(cause, (duckdb.BinderException, duckdb.CatalogException))
+        if not (is_narrowed or may_lack_column) or not isinstance(cause, duckdb.Error):
             raise
+        catalog.may_omit_columns = False
+        catalog.omitted.clear()
         catalog.scan, catalog.warnings = requested, warnings
         with _result(sql, catalog, memory, zone, may_narrow=False, guard=guard) as result:
             consume(result)
@@ -88,7 +101,7 @@ def _result(
                 catalog.scan = narrowed(database, tree, catalog.scan)
             catalog.keys = needed_keys(database, tree) if may_narrow else ()
             tables = dict.fromkeys(_table_names(tree, frozenset()))
-            catalog.used = _used_names(sql, tree, [name for _, name in tables])
+            catalog.used = used_names(tree)
             if guard is not None:
                 for table in tables:
                     guard(catalog.source_of(*table))
@@ -179,7 +192,9 @@ def _create_view(
     where = "" if (schema, name) in catalog.unfiltered else _where(catalog.scan.period)
     for paths, relation in zip(writers, relations, strict=True):
         columns = ", ".join(
-            f"{_quoted(column)}{casts.get(column.lower(), '')} as {_quoted(column)}" for column in relation.columns
+            f"{_quoted(column)}{casts.get(column.lower(), '')} as {_quoted(column)}"
+            for column in relation.columns
+            if column.casefold() not in catalog.omitted
         )
         files = ", ".join(_quoted(str(path), "'") for path in paths)
         selects.append(f"select {columns} from read_parquet([{files}], union_by_name=1, hive_partitioning=0) {where}")
@@ -204,16 +219,6 @@ def _where(period: range) -> str:
         if time_ms not in (ALL_TIME.start, ALL_TIME.stop)
     ]
     return f"where {' and '.join(bounds)}" if bounds else ""
-
-
-def _used_names(sql: str, tree: Any, tables: list[str]) -> set[str] | None:
-    """See `TableCatalog.used`."""
-    nodes = list(expressions(tree))
-    names = {name.lower() for node in nodes for name in node.get("column_names", ())}
-    has_row = any(node.get("column_names") == [table] for node in nodes for table in tables)
-    if has_row or any(node["class"] in ("STAR", "POSITIONAL_REFERENCE") for node in nodes):
-        return None
-    return None if re.search(r"\b(natural|using)\b", sql, re.IGNORECASE) else names
 
 
 def _warn_of_string_order(

@@ -1,4 +1,5 @@
 """Derives from a statement which records it can need: a time range and keys from WHERE, or a count from LIMIT.
+Also lists the columns that it can read.
 
 Only a SELECT from one table, without joins or subqueries, is narrowed. Anything that is not recognized is read in full.
 """
@@ -6,6 +7,7 @@ Only a SELECT from one table, without joins or subqueries, is narrowed. Anything
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from copy import deepcopy
@@ -20,6 +22,8 @@ _UPPER = ("COMPARE_LESSTHAN", "COMPARE_LESSTHANOREQUALTO", "COMPARE_EQUAL")
 _UNITS = ("years", "months", "weeks", "days", "hours", "minutes", "seconds", "milliseconds", "timestamp")
 # Their results do not change within a transaction.
 _STABLE_FUNCTIONS = {"+", "-", "*", "now", "today", "trunc", "date_trunc", *(f"to_{unit}" for unit in _UNITS)}
+# Others, such as `query_table` and `duckdb_columns`, can read a table that they receive as a string, or the catalog.
+_INDEPENDENT_TABLE_FUNCTIONS = re.compile(r"unnest|range|generate_series|json_each|json_tree|read_\w+", re.IGNORECASE)
 
 
 class Scan(NamedTuple):
@@ -67,6 +71,32 @@ def needed_keys(database: duckdb.DuckDBPyConnection, tree: Any) -> tuple[str, ..
                 if all(type(key) is str for key in keys):
                     return keys
     return ()
+
+
+def used_names(tree: Any) -> set[str] | None:
+    """The case-folded names by which a statement can refer to a column; None if it can read one without naming it."""
+    names, last_parts, tables = list[str](), list[str](), list[str]()
+    for node in _nodes(tree):
+        if _reads_unnamed_columns(node):
+            return None
+        if node.get("type") == "BASE_TABLE":
+            tables += node["table_name"], node["alias"]
+        path = node.get("column_names", ())
+        if node.get("class") == "FUNCTION":  # `celsius.round()` is parsed as a function in the schema `celsius`
+            path = list(filter(None, (node.get("catalog"), node.get("schema"))))
+        names += *path, *node.get("using_columns", ())
+        last_parts += path[-1:]
+    has_whole_row = {*map(str.casefold, tables)}.intersection(map(str.casefold, last_parts))
+    return None if has_whole_row else {*map(str.casefold, names)}
+
+
+def _reads_unnamed_columns(node: Any) -> bool:
+    if node.get("type") == "TABLE_FUNCTION":
+        return not _INDEPENDENT_TABLE_FUNCTIONS.fullmatch(node["function"].get("function_name", ""))
+    if node.get("type") == "BASE_TABLE":
+        return bool(node["column_name_alias"])  # renames columns by position
+    is_implicit = node.get("type") in ("PIVOT", "SHOW_REF") or node.get("ref_type") == "NATURAL"
+    return is_implicit or node.get("class") in ("STAR", "POSITIONAL_REFERENCE")
 
 
 def _rows(database: duckdb.DuckDBPyConnection, select: Any) -> int | None:
@@ -135,7 +165,11 @@ def unqualified(expression: Any) -> Any:
 
 def expressions(node: Any) -> Iterator[Any]:
     """All expressions in a syntax tree."""
-    if isinstance(node, dict) and "class" in node:
+    return (part for part in _nodes(node) if "class" in part)
+
+
+def _nodes(node: Any) -> Iterator[Any]:
+    if isinstance(node, dict):
         yield node
     for child in node.values() if isinstance(node, dict) else node if isinstance(node, list) else ():
-        yield from expressions(child)
+        yield from _nodes(child)

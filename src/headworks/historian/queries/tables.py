@@ -42,12 +42,15 @@ class TableCatalog:
         self._client, self._report, self.scratch, self.scan = client, report, scratch, scan
         self.warnings: list[str] = []
         self.mixed: set[str] = set()
-        self.used: set[str] | None = None  # the names in the query, in lower case; None if it may use any column
+        self.used: set[str] | None = None  # the names in the query, case-folded; None if it may use any column
+        self.may_omit_columns = True
+        self.omitted = set[str]()  # the unused columns that a topic has not converted, case-folded
         self.keys: tuple[str, ...] = ()  # the only ones that the query needs, if they are known
         self.has_skipped_keys = False  # in a topic, so columns may be missing
         self.edition = 1  # the `version` of platform.yaml
         self.unfiltered = set[tuple[str, str]]()  # the tables whose `time` is not that of a record or period
         self._requested = scan.period  # before narrowing
+        self._reported = set[str]()  # a query that runs again must not repeat its warnings
         self._locks = ExitStack()
 
     def close(self) -> None:
@@ -58,6 +61,8 @@ class TableCatalog:
         """Print a warning, and keep it for the JSON result."""
         if text not in self.warnings:
             self.warnings.append(text)
+        if text not in self._reported:
+            self._reported.add(text)
             self._report(text, "yellow")
 
     def warn_mixed(self, table: str, column: str) -> None:
@@ -68,7 +73,7 @@ class TableCatalog:
 
     def warn_of(self, table: str, column: str, predicate: str) -> None:
         """Warn about a column if the query uses it."""
-        if self.used is None or column.lower() in self.used:
+        if self.used is None or column.casefold() in self.used:
             self.warn(f"column `{column}` of {table} {predicate}")
 
     def source_of(self, schema: str, name: str) -> str:
@@ -147,7 +152,7 @@ class TableCatalog:
         keys = self.keys if archive else ()  # the columns of a topic depend on all of its keys
         self.has_skipped_keys |= bool(keys)
         with closing(QueryCache(self._client().home)) as cache:
-            topic = TopicConversion(name, reader, directory, cache)
+            topic = TopicConversion(name, reader, directory, cache, self.used if self.may_omit_columns else None)
             topic.continue_from(archive.head.schema if archive else pa.schema([]), edition or self.edition)
             for _ in topic.add_parts(cluster, parts, keys):
                 if rows is not None and topic.rows >= rows:
@@ -155,6 +160,7 @@ class TableCatalog:
         if not topic.paths:  # a record outside the period provides the columns
             newest = newest_records(cluster, name, 1)
             topic.add_records([record for _, record in newest if record.timestamp_ms not in period])
+        self.omitted |= topic.omitted
         for column in topic.mixed:
             self.warn_mixed(name, column)
         for column, value in topic.placeholders.items():
