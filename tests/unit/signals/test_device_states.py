@@ -31,7 +31,7 @@ from headworks.signals.last_seen import LastSeen
 from headworks.signals.search import Device, DeviceFilter, select, state_counts
 from headworks.signals.states import SILENT_SPREAD, SILENT_TOGETHER_MIN, StageDevices
 from headworks.signals.table import DeviceTable
-from headworks.stage.signals.feed import DeviceFeed, encoded
+from headworks.stage.signals.feed import DeviceFeed
 from headworks.streams.log.record_batch import Record
 from headworks.values import Value
 from support.config import loaded_from
@@ -69,10 +69,8 @@ class Plant:
         self.report()
 
     def report(self) -> None:
-        update = self.feed.update_after(self.confirmed)
-        received = msgspec.msgpack.decode(encoded(update), type=DeviceUpdate)
-        assert received == update
-        self.confirmed = self.table.update(STAGE, received)
+        encoded = msgspec.msgpack.encode(self.feed.update_after(self.confirmed))
+        self.confirmed = self.table.update(STAGE, msgspec.msgpack.decode(encoded, type=DeviceUpdate))
 
     def every_minute(self, **messages: Any) -> None:
         for gap_s in (0, 60, 58, 63, 59, 60, 60, 60):

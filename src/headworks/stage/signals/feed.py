@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from itertools import repeat, takewhile
-from operator import attrgetter, contains, itemgetter
+from operator import contains, itemgetter
 from typing import Any, NamedTuple, cast
 
 import msgspec
@@ -49,7 +49,6 @@ TIMEOUT_S, RETRY_S = 2.0, 1.0
 SILENCE_FRACTION = 0.1  # heartbeats slow down as a silence grows, so that each device is found overdue in time
 UNNOTICED_S = 2.0  # for which records may have been arriving before `observe` notices that an outage has ended
 _NO_CADENCE = Cadence()
-_fields_before_cadence = attrgetter("key", "shape", "value", "time_ms", "number", "stored_s")
 
 
 class _Columns(NamedTuple):
@@ -232,7 +231,7 @@ class DeviceFeed:
         if not has_news and now_s < self._sent_at + self._heartbeat_s(now_s):
             return
         try:
-            response = call_once(endpoint, "POST", PATH, encoded(update), TIMEOUT_S)
+            response = call_once(endpoint, "POST", PATH, msgspec.msgpack.encode(update), TIMEOUT_S)
         except (Error, OSError):
             self._retry_at = self._clock() + RETRY_S
             return
@@ -250,15 +249,6 @@ class DeviceFeed:
         if self._status.is_exhaustive or not self._number:
             return HEARTBEAT_S
         return min(HEARTBEAT_S, SILENCE_FRACTION * (now_s - self._active_at))
-
-
-def encoded(update: DeviceUpdate) -> bytes:
-    """The changes of a subscription omit their empty cadence, which would double the receiver's time for decoding."""
-    records = [
-        _fields_before_cadence(record) if record.cadence is _NO_CADENCE and not record.is_retained else record
-        for record in update.records
-    ]
-    return msgspec.msgpack.encode(replace(update, records=records))
 
 
 def _is_reading(record: Record) -> bool:
