@@ -37,7 +37,8 @@ class Due(NamedTuple):
 class Rechecks:
     """The position of one reader. `deadlines_s` has the time until which the age of each device changes nothing."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, follows_rules: bool = True) -> None:
+        self.follows_rules = follows_rules  # the limits of rules on silence are deadlines too
         self.bookmark = Bookmark()
         self.checked_s = -inf
         self.deadlines_s: dict[str, float] = {}

@@ -107,7 +107,7 @@ class StageDevices:
         self._gained_numeric: list[str] = []  # the devices whose `numeric` has grown during the epoch
         self._learned = LearnedIntervals()
         self._peers: PeerIntervals | None = None  # the cache of `peer_intervals`
-        self._overdue_rechecks = Rechecks()
+        self._overdue_rechecks = Rechecks(follows_rules=False)
         self._expired: dict[str, _Expiry] = {}  # the overdue devices, including those with a fault
 
     @property
@@ -275,7 +275,7 @@ class StageDevices:
         if changed is None:
             rechecks.clear()
         rechecks.bookmark = self.bookmark()
-        shapes, rule_limit_s = self.latest.by_key, self._shortest_rule_limit_s()
+        shapes, rule_limit_s = self.latest.by_key, self._shortest_rule_limit_s(rechecks)
         timely, keys, deadlines_s = list[LatestRecord](), set[str](), dict[str, float]()
         records = list(self.latest) if changed is None else changed
         for record, tolerated_s in zip(records, self._least_tolerated_s(records), strict=True):
@@ -293,7 +293,7 @@ class StageDevices:
         """Give these devices new deadlines, and also those whose peers have changed."""
         if rechecks.peer_dependent and rechecks.peers != self.peer_intervals():
             keys |= rechecks.peer_dependent
-        rule_limit_s = self._shortest_rule_limit_s()
+        rule_limit_s = self._shortest_rule_limit_s(rechecks)
         timely, others, deadlines_s = list[LatestRecord](), set[str](), dict[str, float]()
         for key in keys:
             records = self.records(key)
@@ -303,11 +303,14 @@ class StageDevices:
                 timely.append(records[-1])
                 continue
             others.add(key)
-            limits_s = self._tolerated_s(self._interval_s(records)), self._rule_limit_s(key) + TRANSIT_S
+            limits_s = [self._tolerated_s(self._interval_s(records))]
+            if rule_limit_s < inf:
+                limits_s.append(self._rule_limit_s(key) + TRANSIT_S)
             pending_s = [limit_s for limit_s in limits_s if now_s - stored_s <= limit_s]
             deadlines_s[key] = stored_s - ROUNDING_S + min(pending_s, default=inf)
         rechecks.schedule(deadlines_s)
-        rechecks.peer_dependent.update(key for key in others if self._may_be_provisional(self.records(key)))
+        if self.learns_intervals:
+            rechecks.peer_dependent.update(key for key in others if _may_be_provisional(self.records(key)))
         if rechecks.peer_dependent:
             rechecks.peers = self.peer_intervals()
         rechecks.checked_s = now_s
@@ -487,10 +490,6 @@ class StageDevices:
         """Whether nothing but its records gives a device an interval."""
         return not (self.settings.interval_s or self.status.reports_changes or self.status.every_s)
 
-    def _may_be_provisional(self, records: Sequence[LatestRecord]) -> bool:
-        are_estimated = (first_estimate_s(item.cadence) and not usual_interval_s(item.cadence) for item in records)
-        return self.learns_intervals and any(are_estimated)
-
     def _provisional_s(self, records: Sequence[LatestRecord]) -> float:
         """The peers of a device are those that send the same fields."""
         for record in reversed(records):
@@ -515,9 +514,10 @@ class StageDevices:
         """The silence after which a rule raises an alarm for the device."""
         return min((rule.silent_s for rule in self.silence_rules(key)), default=inf)
 
-    def _shortest_rule_limit_s(self) -> float:
-        """No rule makes a younger record stale."""
-        return min((rule.silent_s for rule in self.settings.silence_rules), default=inf) + TRANSIT_S
+    def _shortest_rule_limit_s(self, rechecks: Rechecks) -> float:
+        """No rule that concerns this reader makes a younger record stale."""
+        rules = self.settings.silence_rules if rechecks.follows_rules else ()
+        return min((rule.silent_s for rule in rules), default=inf) + TRANSIT_S
 
     def silence_rules(self, key: str) -> list[RuleSpec]:
         """The rules that report the silence of a device."""
@@ -535,6 +535,10 @@ class StageDevices:
         if not usual_interval_s(cadence):
             cadence = with_earlier_evidence(cadence, previous.cadence)
         return record if cadence is record.cadence else replace(record, cadence=cadence)
+
+
+def _may_be_provisional(records: Sequence[LatestRecord]) -> bool:
+    return any(first_estimate_s(record.cadence) and not usual_interval_s(record.cadence) for record in records)
 
 
 def _is_switch(record: LatestRecord) -> bool:
