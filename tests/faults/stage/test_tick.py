@@ -17,7 +17,7 @@ from headworks.model.stage.specs import StageSpec
 from headworks.stage.alarms import shared_reports
 from headworks.stage.delivery import Delivery
 from headworks.stage.polling.source import PolledSource
-from headworks.stage.tick import feed, reader, seat, tick
+from headworks.stage.tick import feed, reader, seat, tick, ticks
 from headworks.streams.client import interface
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
@@ -184,6 +184,7 @@ def test_rules_on_some_keys_count_the_others_as_filtered(line):
 
 def test_rules_share_a_backlog_and_then_join_the_others(line, monkeypatch, decoded):
     monkeypatch.setattr(reader, "NEAR_OFFSETS_MAX", 5)
+    monkeypatch.setattr(ticks, "LAG_OFFSETS_MAX", 10)
     monkeypatch.setattr(feed, "FRAME_OFFSETS_MAX", 10)
     for name in "abc":
         line.rule(name, "n > 5").seated().stop()

@@ -132,14 +132,18 @@ class Feed:
         self.wake()
         return subscription
 
-    def wanted(self) -> dict[TopicPartition, int]:
-        """The offsets of the next fetch."""
-        offsets = dict[TopicPartition, int]()
+    def wanted(self, *, awaits_slowest: bool = False) -> dict[TopicPartition, int]:
+        """The offsets of the next fetch. With `awaits_slowest`, those who are ahead get nothing until they meet."""
+        lowest = dict[TopicPartition, _Cursor]()
         with self.lock:
             for _, partition, cursor in self._cursors():
-                if cursor.is_hungry:
-                    offsets[partition] = min(cursor.fetched, offsets.get(partition, cursor.fetched))
-        return offsets
+                known = lowest.get(partition, cursor)
+                if (cursor.is_hungry or awaits_slowest) and (cursor.fetched, cursor.read) <= (
+                    known.fetched,
+                    known.read,
+                ):
+                    lowest[partition] = cursor
+            return {partition: cursor.fetched for partition, cursor in lowest.items() if cursor.is_hungry}
 
     def distance(self, topic: str, offsets: Mapping[int, int]) -> int | None:
         """The offsets between a position and the nearest reader of its topic; None if there is none."""

@@ -29,11 +29,11 @@ from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.transactions import PreparedCommit, commit_shared
 
-WAIT_S_MAX, UNINTERRUPTIBLE_S_MAX = 20.0, 0.5  # of one fetch; the latter from an external cluster
+WAIT_S_MAX, SHORT_WAIT_S = 20.0, 0.5  # for input
 PAUSE_S_PER_READER, PAUSE_S_MAX = 0.001, 0.2  # between rounds, which bounds the rate of tiny frames
 GATHER_S = 0.02  # the records of one polled source wait for those of the others
-WATCH_S = 0.05  # between the watchdog's checks during a round
-PATIENCE_S = 20.0  # for which the rules that start on a backlog wait for those that are further behind
+WATCH_S, LATE_S = 0.05, 0.02  # between the watchdog's checks, and the delay that shows a lack of CPU time
+PATIENCE_S = 20.0  # for which the rules of a new tick for a backlog wait for those that are further behind
 Lookups = dict[Hashable, object]  # the responses that the deliveries of one round share
 
 
@@ -65,7 +65,7 @@ class _Step(NamedTuple):
 @dataclass
 class _Running:
     member: Member
-    left_s: float  # counted down at each check, so that it stretches when the whole process lacks CPU time
+    left_s: float  # counted down by the watchdog
     returned: threading.Event  # set if the step returns after its eviction
 
 
@@ -75,11 +75,9 @@ _Steps = Generator[_Step, bool, None]  # receives whether each step has returned
 class Tick:
     """Thread-safe. It has threads only while it has readers or members. One for a backlog ends with the backlog."""
 
-    def __init__(
-        self, connect: Callable[[], KafkaClient], *, is_for_backlog: bool = False, is_patient: bool = False
-    ) -> None:
+    def __init__(self, connect: Callable[[], KafkaClient], *, is_for_backlog: bool = False) -> None:
         self._connect, self._is_for_backlog = connect, is_for_backlog
-        self._patient_until = time.monotonic() + PATIENCE_S if is_patient else -inf
+        self._patient_until = time.monotonic() + PATIENCE_S if is_for_backlog else -inf
         self._woken = PollableEvent()
         self.feed = Feed(self._wake_for_fetch)
         self._lock = self.feed.lock
@@ -160,9 +158,11 @@ class Tick:
 
     def _watch(self, steps: _Steps, in_round: threading.Event) -> None:
         while in_round.wait() and self._is_active and in_round is self._in_round:
+            began_at = time.monotonic()
             time.sleep(WATCH_S)
+            is_starved = time.monotonic() - began_at > WATCH_S + LATE_S  # more threads would only make that worse
             with self._lock:
-                if (running := self._running) is None:
+                if is_starved or (running := self._running) is None:
                     continue
                 running.left_s -= WATCH_S
                 if running.left_s < 0:
@@ -210,9 +210,11 @@ class Tick:
         with self._lock:
             if not self.is_patient:
                 self.feed.drop_stragglers()
-            self._is_waiting, offsets = True, self.feed.wanted()
+            self._is_waiting = True
+            offsets = self.feed.wanted(awaits_slowest=self.is_patient)
             due_at = min((member.due_at for member in self._seated), default=inf)
-        wait_s = max(0.0, min(due_at - time.monotonic(), WAIT_S_MAX))
+        wait_s_max = SHORT_WAIT_S if self._is_for_backlog else WAIT_S_MAX
+        wait_s = max(0.0, min(due_at - time.monotonic(), wait_s_max))
         try:
             if offsets:
                 self._fetch(client, offsets, wait_s)
@@ -222,8 +224,8 @@ class Tick:
             self._is_waiting = False
 
     def _fetch(self, client: KafkaClient, offsets: Mapping[tuple[str, int], int], wait_s: float) -> None:
-        if self._is_for_backlog or not isinstance(client, EmbeddedClient):
-            wait_s = min(wait_s, UNINTERRUPTIBLE_S_MAX)
+        if not isinstance(client, EmbeddedClient):  # it cannot be woken
+            wait_s = min(wait_s, SHORT_WAIT_S)
         try:
             response = list(client.fetch(offsets, ceil(wait_s * 1000)))
         except Error as error:
