@@ -104,6 +104,19 @@ def test_a_rule_skips_only_records_that_it_would_receive_unchanged(line):
     assert stage._skip(Frame([healthy])) is None
 
 
+def test_rules_that_start_together_take_turns_with_the_current_values(line, monkeypatch):
+    monkeypatch.setattr("headworks.stage.alarms.current_values.HELD_VALUES_MAX", 1)
+    first, second = (rule_process(line, name, "n > 5") for name in "ab")
+    first._open()
+    second._open()
+    line.send(9)
+    first._check_timers()
+    second._check_timers()
+    assert first._current is not None and second._current is None
+    for rule in (first, second):
+        step_until(rule, lambda rule=rule: not rule._rule.is_starting)
+
+
 def test_a_rule_reads_all_partitions(line):
     line.client.add_partitions(line.source, 2)
     line.run(sql="", rule=(rule := RuleSpec("hot", when="n > 5")))

@@ -13,7 +13,7 @@ import time
 from collections.abc import Hashable
 from math import inf
 from typing import NamedTuple
-from weakref import WeakValueDictionary
+from weakref import WeakSet, WeakValueDictionary
 
 import msgspec
 
@@ -30,6 +30,7 @@ from headworks.unit.calls import Endpoint, call_once
 
 HISTORY_S = 300.0  # the age of the oldest record that counts as recent
 RECENT_OFFSETS_MAX, OFFSETS_MAX = 20_000, 2_000_000  # that are read, over all partitions
+HELD_VALUES_MAX = 30_000
 TIMEOUT_S, BRIEF_TIMEOUT_S = 20.0, 2.0
 
 
@@ -86,6 +87,28 @@ def tail_of(identity: Hashable) -> TopicTail:
     """The tail of a topic, which lasts as long as a rule refers to it."""
     with _tails_lock:
         return _tails.setdefault(identity, TopicTail())
+
+
+class HeldValues:
+    """The number of values that one rule holds until it has caught up with them.
+
+    Fifty rules that start together would each hold those of the whole plant, and the process would keep that memory.
+    """
+
+    def __init__(self) -> None:
+        self.count = 0
+        with _holders_lock:
+            _holders.add(self)
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the rules of this process may fetch further values."""
+        with _holders_lock:
+            return sum(holder.count for holder in _holders) < HELD_VALUES_MAX
+
+
+_holders = WeakSet[HeldValues]()
+_holders_lock = threading.Lock()
 
 
 def fetch_rule_start(*, with_devices: bool = True) -> RuleStart:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Hashable, Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from math import isnan
 from typing import Any, NamedTuple
 
@@ -60,6 +60,16 @@ class GroupExtents(dict[str, Extent]):
     def __init__(self, group: RecordGroup) -> None:
         super().__init__()
         self.group = group
+
+    @cached_property
+    def spans(self) -> list[tuple[int, int]]:
+        """The start and the end of each run of the group's records in their frame."""
+        indexes = self.group.indexes
+        if indexes[-1] - indexes[0] + 1 == len(indexes):
+            return [(indexes[0], indexes[-1] + 1)]
+        members = set(indexes)
+        starts = [index for index in indexes if index - 1 not in members]
+        return list(zip(starts, (index + 1 for index in indexes if index + 1 not in members), strict=True))
 
     def __missing__(self, field: str) -> Extent:
         extent = self[field] = Extent.of(self.group.column(field))

@@ -27,6 +27,7 @@ from headworks.stage.alarms.alert_rule import BATCH_RECORDS_MIN, AlertRule
 from headworks.stage.alarms.current_values import (
     HISTORY_S,
     CurrentValues,
+    HeldValues,
     TopicTail,
     current_values,
     fetch_rule_start,
@@ -40,12 +41,13 @@ from headworks.stage.interface import Batch, Ends
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.route import Route
 from headworks.stage.signals.device_time import arrival_ms_of
+from headworks.stage.tick.reader import NEAR_OFFSETS_MAX
 from headworks.stage.tick.slots import next_slot
 from headworks.stage.transforms.state_store import Checkpoint
 from headworks.stage.transforms.stateful import StatefulDelivery
 from headworks.stage.transforms.transform import Result
 from headworks.streams.client.group_offsets import offsets_at
-from headworks.streams.client.interface import START, KafkaClient, TopicPartition
+from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
 from headworks.streams.log.record_batch import Record
 from headworks.unit.calls import variable
 
@@ -92,6 +94,7 @@ class RuleDelivery(StatefulDelivery):
         self._commit_at = inf  # of the deferred positions
         self._current: CurrentValues | None = None  # until the rule has caught up with them
         self._tail: TopicTail | None = None
+        self._held = HeldValues()
         self._patterns = KeyPatterns()
         self._settled_by = 0.0
 
@@ -108,6 +111,7 @@ class RuleDelivery(StatefulDelivery):
     def _close(self, *, will_retry: bool = False) -> None:
         shared_reports.forget(self._token)
         self._take_deferred()
+        self._release_current()
         super()._close(will_retry=will_retry)
 
     def _resume(self, known: Mapping[int, Position]) -> None:
@@ -117,7 +121,7 @@ class RuleDelivery(StatefulDelivery):
         with suppress(Error, OSError):  # a rule must work without the system process
             self._rule.begin_backlog(fetch_rule_start(with_devices=self._rule.is_starting))
         self._ticked_at, self._awaited = time.monotonic(), None
-        self._current, self._settled_by = None, self._ticked_at + UNSETTLED_S_MAX
+        self._settled_by = self._ticked_at + UNSETTLED_S_MAX
 
     def _reset_state(self, checkpoint: Checkpoint) -> None:
         if not checkpoint.kind.startswith("rule "):  # of an ordinary stage that had this name
@@ -331,7 +335,7 @@ class RuleDelivery(StatefulDelivery):
         if self._awaited is None:
             if self._rule.is_starting and self._current is None:
                 self._current = self._fetch_current()
-            self._awaited = self._topic_source.ends(self._positions), timers.now, timers.heard_s
+            self._awaited = self._end_offsets(), timers.now, timers.heard_s
         ends, *clocks = self._awaited
         if has_caught_up := all(self._positions[number].offset >= end for number, end in ends.items()):
             self._awaited = None
@@ -340,7 +344,7 @@ class RuleDelivery(StatefulDelivery):
         transitions = list[Record]()
         if has_caught_up and self._current is not None:
             transitions += self._rule.judge_current(self._current)
-            self._current = self._tail = None
+            self._release_current()
             began_at = time.thread_time()
         transitions += self._rule.retire(dict(sorted(self._reports.retiring.values())))
         transitions += self._rule.check_timers(*clocks if has_caught_up else (-inf, -inf))
@@ -350,8 +354,17 @@ class RuleDelivery(StatefulDelivery):
             self._write_output(transitions, self._positions)
         self._has_caught_up = has_caught_up
 
+    def _end_offsets(self) -> dict[int, int]:
+        """The lookup that the rules of a round share may be older than the current values."""
+        if self._current is None:
+            return self._topic_source.ends(self._positions)
+        partitions = [(self._source.name, number) for number in self._positions]
+        return {number: end for (_, number), end in self._topic_target.client.offsets(partitions, END).items()}
+
     def _fetch_current(self) -> CurrentValues | None:
         """None if the next check should try again. Meanwhile, the rule judges new records."""
+        if self.progress.waiting.records > NEAR_OFFSETS_MAX or not self._held.has_room:
+            return None
         try:
             start = fetch_rule_start()
         except (Error, OSError):
@@ -359,7 +372,13 @@ class RuleDelivery(StatefulDelivery):
         if not start.is_settled and time.monotonic() < self._settled_by:
             return None
         self._tail = tail_of((self._source.name, self._topic_source.topic_id, start.origin))
-        return current_values(start, self._tail, self._topic_target.client, self._source.name)
+        current = current_values(start, self._tail, self._topic_target.client, self._source.name)
+        self._held.count = len(current.values)
+        return current
+
+    def _release_current(self) -> None:
+        self._current = self._tail = None
+        self._held.count = 0
 
     def _publish_alarms(self) -> None:
         """The details go first. If they reveal a new retirement, the alarms wait until it has been applied."""

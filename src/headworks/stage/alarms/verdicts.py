@@ -28,6 +28,7 @@ from headworks.streams.log.record_batch import Record
 
 KNOWN_SUBJECTS_MAX, KNOWN_CHARS_MAX = 20_000, 200
 KNOWN_KINDS_MAX = 500
+SPAN_RECORDS_MIN = 10  # on average; shorter runs are faster one by one
 
 
 class Verdict(NamedTuple):
@@ -142,7 +143,10 @@ class Evaluator(Sql):
         except Refused:
             return False
         self._has_run = True
-        _assign(codes, group.indexes, digits.encode())
+        if group is extents.group and SPAN_RECORDS_MIN * len(extents.spans) <= len(digits):
+            _assign_spans(codes, extents.spans, digits.encode())
+        else:
+            _assign(codes, group.indexes, digits.encode())
         return True
 
     def _uniform_parts(self, group: RecordGroup) -> list[RecordGroup]:
@@ -187,6 +191,13 @@ class Evaluator(Sql):
                     known[combination] = subject
             subjects.append(subject)
         return subjects
+
+
+def _assign_spans(target: bytearray, spans: Sequence[tuple[int, int]], values: bytes) -> None:
+    at = 0
+    for start, end in spans:
+        target[start:end] = values[at : at + end - start]
+        at += end - start
 
 
 def _assign(target: bytearray | list[bytes], indexes: Sequence[int], values: Any) -> None:

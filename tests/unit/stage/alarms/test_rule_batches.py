@@ -15,7 +15,7 @@ from headworks.records.typed_records import TYPES_HEADER
 from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.alarms.key_patterns import KeyPatterns
 from headworks.stage.alarms.plain_limits import Extent
-from headworks.stage.alarms.verdicts import Evaluator
+from headworks.stage.alarms.verdicts import VERDICTS, Evaluator
 from headworks.streams.log.record_batch import Record
 
 RULES = [
@@ -195,3 +195,10 @@ def test_a_rule_with_a_pattern_reads_only_its_part_and_still_notices_another_cas
     assert [record.key for record in patterns.narrowed(batch, "pump-*")] == keys[:2]
     assert patterns.narrowed(batch, "valve-1") is batch, "the batch was divided before the pattern was known"
     assert len(patterns.narrowed(Frame(batch), "valve-1")) == 1
+
+
+def test_long_runs_of_several_sources_get_their_own_verdicts() -> None:
+    values = [*[b'{"c": 5}'] * 20, *[b'{"d": 5}'] * 30, *[b'{"c": 95}'] * 25, *[b'{"d": 5}'] * 20]
+    frame, evaluator = Frame(Record(b"k", value) for value in values), Evaluator(RuleSpec("hot", when="c > 90"))
+    codes = evaluator.evaluate_batch(frame, b"\1" * len(frame)).codes
+    assert [VERDICTS[code].violates for code in codes] == [0] * 20 + [None] * 30 + [1] * 25 + [None] * 20
