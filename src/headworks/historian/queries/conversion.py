@@ -33,7 +33,7 @@ from headworks.historian.queries.cache import QueryCache
 from headworks.historian.queries.scan import ALL_TIME
 from headworks.history.files.column_values import ColumnValues
 from headworks.history.files.odd_values import SUFFIX
-from headworks.history.files.parquet_columns import TIME, Columns, ColumnState, _column, key_column
+from headworks.history.files.parquet_columns import TIME, Columns, ColumnState, key_column, typed_column
 from headworks.history.topic_chunks import CHUNK_OFFSETS, Chunk, TopicPart, chunks_in
 from headworks.host import installed_code
 from headworks.model.records.field_types import TEXT, FieldType
@@ -143,7 +143,7 @@ class _ObservedColumns(Columns):
             if name not in self.placeholders:
                 return None
             values = self._without_placeholders(name, values)
-        column = _column(values, before, declared)
+        column = typed_column(values, before, declared)
         return column[0] if column and column[1] == before else None
 
 

@@ -121,13 +121,13 @@ class Columns:
             before = self._columns.get(name)
             if declared.get(name) is None and (before is None or before.type != TEXT) and str in map(type, values):
                 values = self._without_placeholders(name, values)
-            if (column := _column(values, before, declared.get(name))) is None:
+            if (column := typed_column(values, before, declared.get(name))) is None:
                 continue
             became_text = column[1].type == TEXT and (before is None or before.type != TEXT)
             if became_text and self._separates_odd_values:
                 values, texts = split_odd_values(values, declared.get(name) or (before.type if before else None))
                 odd[name] = SparseColumn(texts, spans)
-                column = _column(values, before, declared.get(name)) or column
+                column = typed_column(values, before, declared.get(name)) or column
             arrays[name], self._columns[name] = _with_gaps(column[0], spans, len(records)), column[1]
             if column[1].type == TEXT and not declared.get(name) and _NUMBERS.intersection(map(type, values)):
                 self.mixed.add(name)
@@ -223,7 +223,7 @@ def with_invalid(headers: list[str | None], marked: dict[int, list[str]]) -> lis
     return headers
 
 
-def _column(
+def typed_column(
     values: list[Any], before: ColumnState | None, declared: FieldType | None
 ) -> tuple[pa.Array, ColumnState] | None:
     """The values in the best type that holds all of them; None for a new, undeclared column of nulls."""
