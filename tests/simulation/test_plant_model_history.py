@@ -16,13 +16,14 @@ from support.sizes import seeds, size
 DURATION_S, HALFWAY_S, CELL_S = 1200, 780, 60
 OVERDUE_S = 23  # for a reading every 10 seconds
 BATCH = 56  # plants in one report
+PAST_FAULTS = (722,)  # a reading just before a crash is valid only after the restart
 SEEDS = seeds(size("PLANT_SEEDS", 560, gate=168))
 INFERRED = MeasureSpec("area", "integral", "value", 0.0, time_unit_s=1.0, follows_signal=True)
 
 
-@pytest.mark.parametrize("first", SEEDS[::BATCH])
+@pytest.mark.parametrize("first", [*SEEDS[::BATCH], *PAST_FAULTS])
 def test_totals_are_true_or_marked_and_do_not_change(first):
-    plants = [generate(seed, DURATION_S) for seed in range(first, min(first + BATCH, SEEDS.stop))]
+    plants = [generate(seed, DURATION_S) for seed in range(first, min(first + BATCH, max(SEEDS.stop, first + 2)))]
     collectors, edition = list(map(Collector, plants)), 1 + first // BATCH % 2
 
     def history_until(until_s):

@@ -24,6 +24,7 @@ from support.plant_model.live import Platform
 from support.plant_model.plant import Device, Plant, Stored, generate
 from support.sizes import seeds, size
 
+PAST_FAULTS = (490,)  # a rule is edited during a violation, and renamed after it
 HISTORIES = size("PLANT_SEEDS", 400, gate=200)
 HANDOVER_S = 30  # from the alert of a device to the alarm of a rule
 DURATION_S, STEP_S = 900, 10
@@ -184,7 +185,7 @@ def faults_of(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> dict[str, int]:
 
 def test_the_live_outlets_agree_with_the_plant(monkeypatch: pytest.MonkeyPatch) -> None:
     counts, examples = Counter[str](), dict[str, str]()
-    for seed in seeds(HISTORIES):
+    for seed in {*seeds(HISTORIES), *PAST_FAULTS}:
         for fault, at_s in faults_of(with_queued_spike(generate(seed, DURATION_S)), monkeypatch).items():
             counts[fault] += 1
             examples.setdefault(fault, f"seed {seed} at {at_s} s")

@@ -68,14 +68,14 @@ class EpisodeRecording:
         rule, id = source.rule, episode_id(source.scope, violation.id)
         about = alarm_id(rule.name, violation.key)
         measured = {name: getattr(violation, name) for name in _MEASURED}
+        measured["basis"] = rule.basis(source.topic)  # the rule may be edited while the violation lasts
         if (stored := self.log.episodes.get(id)) is None:
             previous = self.log.latest(about)
             if previous is not None and previous.resolved_at is None and previous.serial < violation.serial:
                 self._end(previous, violation.since_at, UNKNOWN, now)
             episode = Episode(
                 id, about, violation.serial, f"rule {rule.name}: {violation.text}", rule.severity, violation.since_at,
-                violation.raised_at, topic=source.topic, by=rule.by, labels=labels, needs_ack=True,
-                basis=rule.basis(source.topic), **measured,
+                violation.raised_at, topic=source.topic, by=rule.by, labels=labels, needs_ack=True, **measured,
             )  # fmt: skip
             self.log.put(episode, now)
         elif stored.outcome in ("", UNKNOWN):

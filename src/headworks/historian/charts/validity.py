@@ -61,7 +61,7 @@ def _steps(buckets: Sequence[tuple[int, Bucket]], width_ms: int, timeline: Timel
 
 
 def _level(parts: Sequence[tuple[int, int]], bucket: Bucket, until_ms: int) -> Iterator[tuple[int, float]]:
-    if not parts:
+    if not parts or parts[0][0] > bucket.last_ms:  # a crash may have cost the evidence of its collection
         yield bucket.last_ms, nan
     for from_ms, to_ms in (part for part in parts if part[0] < until_ms):
         if from_ms > bucket.last_ms or bucket.low != bucket.high:
