@@ -1,4 +1,4 @@
-"""What a change has altered besides rows, for its undo. The file lies beside the two sets of rows.
+"""The undo record for the side effects of a change. It is stored beside the two sets of rows.
 
 It is named after the day of the change, and so expires no earlier than any of its rows.
 """

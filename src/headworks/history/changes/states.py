@@ -49,7 +49,7 @@ class StateEditor:
 
     @property
     def change(self) -> StatesChange:
-        """What `undo` needs."""
+        """The undo record, which `undo` takes."""
         sides = (encoded_tables(_of_keys(side.tables, self.keys)) for side in (self._original, self.states))
         return StatesChange(self.states.before_ms, sorted(self.keys), *sides)
 

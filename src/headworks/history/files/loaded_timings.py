@@ -86,7 +86,7 @@ def without_keys(entries: Iterable[LoadedKeys], keys: Container[str], times_ms: 
 
 
 def timings_change(before: Iterable[LoadedKeys], after: Iterable[LoadedKeys]) -> TimingsChange:
-    """What `reverted` needs."""
+    """The undo record, which `reverted` takes."""
     old, new = periods_by_signal(before), periods_by_signal(after)
     changed = [signal for signal in old.keys() | new.keys() if old.get(signal) != new.get(signal)]
     return TimingsChange(*(_grouped({signal: side.get(signal, ()) for signal in changed}) for side in (old, new)))

@@ -95,7 +95,7 @@ def _size_bytes(records: Sequence[Record]) -> int:
 
 
 class Footer(NamedTuple):
-    """What a file has besides its rows. `columns` is a serialized Arrow schema, or empty before the first file."""
+    """The schema and metadata of a file. `columns` is a serialized Arrow schema, or empty before the first file."""
 
     columns: bytes
     metadata: Mapping[bytes, bytes]
