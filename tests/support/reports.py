@@ -12,9 +12,10 @@ from zoneinfo import ZoneInfo
 from headworks.historian.reports.running import ComputedReport, finished
 from headworks.history.files.loaded_timings import load_sources
 from headworks.history.files.row_groups import ANY_TIME
-from headworks.history.reports.computing import History, compute
+from headworks.history.reports.computing import compute
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.readings import StoredDays
+from headworks.history.reports.tallies import History
 from headworks.model.history.reports import MeasureSpec, ReportSpec, ShiftSpec
 from headworks.signals.labels import TopicLabels
 

@@ -14,9 +14,10 @@ from headworks.historian.reports.ranges import calendar_of
 from headworks.historian.reports.running import finished
 from headworks.history.files.parquet_columns import Columns
 from headworks.history.files.row_groups import ANY_TIME
-from headworks.history.reports.computing import History, Result, compute
+from headworks.history.reports.computing import Result, compute
 from headworks.history.reports.readings import StoredDays
 from headworks.history.reports.table import Table
+from headworks.history.reports.tallies import History
 from headworks.model.history.reports import ReportSpec
 from headworks.model.specs import PlatformSpec
 from headworks.pipeline_tests.cases import Entry

@@ -20,9 +20,10 @@ from msgspec.structs import replace
 from headworks.historian.reports.running import finished
 from headworks.history.files.parquet_columns import Columns
 from headworks.history.files.row_groups import ANY_TIME
-from headworks.history.reports.computing import History, compute
+from headworks.history.reports.computing import compute
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.readings import StoredDays
+from headworks.history.reports.tallies import History
 from headworks.model.history.reports import ReportSpec
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.signals.spans import CollectingSources

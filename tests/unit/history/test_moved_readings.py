@@ -12,9 +12,10 @@ from headworks.history.changes.edits import RowSelection, Update
 from headworks.history.changes.load import Load
 from headworks.history.files import journal
 from headworks.history.files.row_groups import ANY_TIME
-from headworks.history.reports.computing import History, compute
+from headworks.history.reports.computing import compute
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.readings import StoredDays
+from headworks.history.reports.tallies import History
 from headworks.history.series.points import Signal
 from headworks.model.history.reports import ReportSpec
 from headworks.signals.labels import TopicLabels

@@ -17,9 +17,10 @@ from headworks.history.changes.recomputed_states import without_contradicted
 from headworks.history.files import last_states
 from headworks.history.files.loaded_timings import load_sources
 from headworks.history.files.row_groups import ANY_TIME
-from headworks.history.reports.computing import Expiry, History, compute
+from headworks.history.reports.computing import compute
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.readings import StoredDays
+from headworks.history.reports.tallies import Expiry, History
 from headworks.model.cluster.origin import NODE_HEADER
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import StageSpec

@@ -26,10 +26,11 @@ from headworks.historian.reports.ranges import ReportRequest, calendar_of, perio
 from headworks.history.archives import archive_of_topic
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.journal import Journal
-from headworks.history.reports.computing import Expiry, History, Result, compute
+from headworks.history.reports.computing import Result, compute
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.readings import StoredDays
 from headworks.history.reports.scanning import CONTEXT_MS
+from headworks.history.reports.tallies import Expiry, History
 from headworks.history.topic_chunks import offset_ranges
 from headworks.history.topic_coverage import TopicCoverage
 from headworks.model.history.reports import ReportSpec

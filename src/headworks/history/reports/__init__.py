@@ -1,6 +1,7 @@
 """Computes the cells of a report from a history. Nothing is stored but a cache, so late data needs no action.
 
 computing.py  the entry point
+tallies.py    adds up the measures for one range
 scanning.py   reads the days of a range, and as many around it as its keys need
 periods.py    the boundaries of shifts, days and months, and the grid of one request
 readings.py   the values of the measures for one day, sorted by key and time

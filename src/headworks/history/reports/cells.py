@@ -83,10 +83,27 @@ class Totals:
             merged.covered_ms[number] = sum(self.covered_ms[cell] for cell in cells)
             merged.missing_ms[number] = sum(self.missing_ms[cell] for cell in cells)
             for cell in filter(self.notes.__contains__, cells):
-                for kind, keys in self.notes[cell].items():
-                    for key, occurrences in keys.items():
-                        merged.note(number, kind, key, *occurrences)
+                merged._add_notes(number, self.notes[cell])
         return merged
+
+    def combined(self, others: Iterable[Totals]) -> Totals:
+        """The totals of this group and others, as if they were one."""
+        combined = Totals(self._measure, len(self.values))
+        for item in (self, *others):
+            for cell, value in enumerate(item.values):
+                if value is not None:
+                    combined.add(cell, value)
+                combined.held_ms[cell] += item.held_ms[cell]
+                combined.covered_ms[cell] += item.covered_ms[cell]
+                combined.missing_ms[cell] += item.missing_ms[cell]
+            for cell, notes in item.notes.items():
+                combined._add_notes(cell, notes)
+        return combined
+
+    def _add_notes(self, cell: int, notes: Notes) -> None:
+        for kind, keys in notes.items():
+            for key, occurrences in keys.items():
+                self.note(cell, kind, key, *occurrences)
 
     def results(self) -> list[float | None]:
         """The value of each cell, in the unit of the measure."""

@@ -2,46 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Generator, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-import pyarrow as pa
-
-from headworks.foundation.sizes import pluralize
 from headworks.history.database import RowDatabase
-from headworks.history.files.series_keys import record_key
-from headworks.history.reports.ledger import Ledger
-from headworks.history.reports.periods import Calendar, Grid
-from headworks.history.reports.readings import KeyFilter, Readings, StoredDays
-from headworks.history.reports.scanning import Scan
-from headworks.history.reports.summaries import Cache, Summaries
+from headworks.history.reports.periods import Calendar
 from headworks.history.reports.table import Table, Tabulation, transformed
-from headworks.model.history.reports import SHIFT, ReportSpec
-from headworks.model.signals.spans import CollectingSource
-from headworks.signals.grouping import Grouping
-from headworks.signals.labels import TopicLabels
-from headworks.signals.timelines import Timelines
-
-
-class Expiry(NamedTuple):
-    """The readings before `before_ms` have expired. `states` has the last ones of each key, if they were kept."""
-
-    before_ms: int = 0
-    states: Sequence[pa.Table] | None = None
-
-
-class History(NamedTuple):
-    """The input of a report. `version` identifies the installed code, for the `cache`."""
-
-    days: StoredDays
-    gaps: Sequence[range]
-    labels: TopicLabels
-    cache: Cache | None
-    version: object = ""
-    sources: Sequence[CollectingSource] = ()
-    expiry: Expiry = Expiry()
+from headworks.history.reports.tallies import History, tally
+from headworks.model.history.reports import ReportSpec
 
 
 class Result(NamedTuple):
@@ -56,63 +26,12 @@ def compute(
     report: ReportSpec, calendar: Calendar, starts: Sequence[int], history: History, *, now_ms: int, scratch: Path
 ) -> Generator[str, None, Result]:
     """`starts` has the boundaries of the periods. Yields the progress, and raises Refused with only the cause."""
-    shifts = calendar.shift_names(range(starts[0], starts[-1])) if SHIFT in (report.per, *report.by) else {}
-    grouping, zone = Grouping(report, history.labels), str(calendar.zone)
-    gaps = [*history.gaps, *filter(None, [range(history.expiry.before_ms)])]
-    grid = Grid(starts, shifts, gaps, now_ms, grouping.edges)
-    prefixes = grouping.prefixes  # the filter ignores labels, so that editing them does not outdate the cache
-    timelines = Timelines(history.sources, report.topic, _gap_edges(history), grouping.selects)
-    per_node, marking_keys = history.labels.per_node, timelines.null_marking_keys
-    selection = report.patterns, [*grouping.listed], grouping.fields, per_node, marking_keys
-    with closing(RowDatabase(scratch, zone)) as database:
-        readings = Readings(
-            report.measures, grouping.fields, database, scratch, per_node=per_node, null_marking_keys=marking_keys
-        )
-        summaries = Summaries(
-            report.measures,
-            history.days,
-            readings,
-            KeyFilter(grouping.selects, prefixes) if prefixes else KeyFilter(),
-            timelines=timelines,
-            cache=history.cache,
-            identity=(history.version, zone, report.measures, selection),
-        )
-        ledger = Ledger(report, grid, grouping, summaries, history.expiry.before_ms)
-        for summary in summaries.of_states(history.expiry.states or ()):
-            ledger.resume(summary)
-        yield from Scan(report, grid, history.days.numbers, summaries, ledger).run()
-        expired_keys = _expired_keys(filter(ledger.was_steady, timelines.keys), history, summaries)
-        groups = ledger.finish(expired_keys)
-        tabulation = Tabulation(report, grid, groups, lambda at: f"{calendar.local(at):%Y-%m-%d %H:%M}")
-        cells = tabulation.cells()
-        warnings = [*_missing_fields(report, readings, history.days), *tabulation.warnings(cells)]
-        if expired_keys:
-            count = pluralize(len(expired_keys), "device")
-            warnings.append(f"the last readings of {count}, such as {expired_keys[0]}, have expired")
-        yield "adding up the totals"
-        if report.sql:
-            return Result(transformed(cells, report.sql, database), None, warnings)
+    grid, groups, warnings = yield from tally(report, calendar, starts, history, now_ms=now_ms, scratch=scratch)
+    tabulation = Tabulation(report, grid, groups, lambda at: f"{calendar.local(at):%Y-%m-%d %H:%M}")
+    cells = tabulation.cells()
+    warnings += tabulation.warnings(cells)
+    yield "adding up the totals"
+    if not report.sql:
         return Result(cells, tabulation.totals(), warnings)
-
-
-def _gap_edges(history: History) -> Iterator[int]:
-    """A value ends at each of these, because a lost record may have superseded it."""
-    yield from (edge for gap in history.gaps for edge in (gap.start, gap.stop))
-    if history.expiry.states is None:
-        yield history.expiry.before_ms
-
-
-def _expired_keys(candidates: Iterable[str], history: History, summaries: Summaries) -> list[str]:
-    """Those without any row."""
-    keys = set(candidates)
-    for rows in history.expiry.states or () if keys else ():
-        keys.difference_update(rows["key"].to_pylist())
-    for day in reversed(history.days.numbers):
-        if keys:
-            keys.difference_update(map(record_key, summaries.keys(day)))
-    return sorted(keys)
-
-
-def _missing_fields(report: ReportSpec, readings: Readings, days: StoredDays) -> Iterator[str]:
-    for name in sorted(readings.fields - days.fields) if days.numbers else ():
-        yield f"no reading of {report.topic} has the field `{name}`"
+    with closing(RowDatabase(scratch, str(calendar.zone))) as database:
+        return Result(transformed(cells, report.sql, database), None, warnings)

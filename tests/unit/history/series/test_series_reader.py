@@ -22,9 +22,10 @@ from headworks.historian.reports.running import finished
 from headworks.history.files.file_names import day_of
 from headworks.history.files.loaded_timings import load_sources
 from headworks.history.files.row_groups import ANY_TIME
-from headworks.history.reports.computing import History, compute
+from headworks.history.reports.computing import compute
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.readings import StoredDays
+from headworks.history.reports.tallies import History
 from headworks.history.series import spool
 from headworks.history.series.points import PointsCache, Rules, Signal, Wanted
 from headworks.history.series.summaries import COARSE_MS, FINE_MS
