@@ -66,7 +66,10 @@ dashboards:                     # pages of the web console
       - {bars: pumping.kwh, per: day, period: 30d}
       - {table: pumping}
 
-shifts: {day: "06:00", night: "18:00"}   # each lasts until the next begins
+shifts:
+  day: "06:00"                  # lasts until the next such shift begins
+  night: "18:00"
+  cleaning: {days: Sa, except: 2026-12-26, start: "06:00", stop: "10:00"}   # takes precedence
 reports:                        # totals from a topic's history; see `hw report`
   pumping:
     title: Pumping by shift
@@ -78,8 +81,11 @@ reports:                        # totals from a topic's history; see `hw report`
     period: 7d                  # the default range
     day_starts: "06:00"
     hold: 5m                    # how long a reading is valid; default: by the kind of each signal
+    bands: {peak: {days: Mo-Fr, start: "08:00", stop: "20:00"}, off-peak: otherwise}
     measures:
       kwh: {increase: kwh, resets: false, rollover: 65536, max_rate: 0.1, unit: kWh, decimals: 1}
+      cost: {cost: kwh, price: {2026-01-01: 0.30, 2026-04-01: {peak: 0.35, off-peak: 0.22}}}
+      demand: {peak: kwh, over: 15m}
       litres: {integral: flow, time_unit: 1s, key: "pump-1*", hold: forever}
       hours: {time_in: running}
       billed: {sum: quarter_kwh, interval: 15m, stamped: end}

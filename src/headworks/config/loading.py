@@ -39,8 +39,9 @@ from headworks.config.building.host_checks import Checks, check_host
 from headworks.config.building.outbound import build_outbound
 from headworks.config.building.policies import time_zone
 from headworks.config.building.proxy import detect_stateful
-from headworks.config.building.reports import build_reports, build_shifts
+from headworks.config.building.reports import build_reports
 from headworks.config.building.stages import check_stages, with_commit_interval, with_wiring
+from headworks.config.building.timetables import build_timetable
 from headworks.config.building.topics import build_topics, check_partitions, check_shared_topics
 from headworks.config.building.values import build_values
 from headworks.config.building.volumes import DeclaredVolume, attach_volumes, build_volumes, volume_reference
@@ -350,6 +351,8 @@ class Loading:
             app.name, "", "service", location, rest, Service.defaults(), invalid, "UTC", context, edition=edition
         )
         zone = time_zone(declared, settings.zone, "zone")
+        inherited = self.calendars.get(MAIN, NamedCalendars())
+        self.calendars[app.name] = build_calendars(declared, settings.calendars, settings.blackouts, inherited)
         if isinstance(settings, Platform):
             if settings.platform is None and "platform" not in invalid:
                 self.report.add(app.tree.location, "the platform has no name", "add a line such as `platform: plant-7`")
@@ -362,8 +365,9 @@ class Loading:
             _note_literal_passwords(_mapping(rest.get("backup")).only(["to"]), self.report)
             self.outbound = build_outbound(declared, settings.outbound, self.checks)
             self.console = build_console(declared, settings.console)
-            self.shifts = build_shifts(declared, settings.shifts)
-            self.reports = build_reports(msgspec.structs.replace(declared, zone=zone), settings.reports)
+            dated = msgspec.structs.replace(declared, zone=zone, calendars=self.calendars[app.name])
+            self.shifts = build_timetable(dated, ("shifts",), settings.shifts)
+            self.reports = build_reports(dated, settings.reports)
             self.dashboards = build_dashboards(declared, settings.dashboards, self.reports)
             self.streams = build_streams(declared, settings.engines.streams, self.checks)
             self.store = build_store(declared, settings.engines.store, self.checks)
@@ -377,8 +381,6 @@ class Loading:
             self.topics[topic.name] = topic
         if self.checks.home is not None and not external:
             check_partitions(declared, settings.topics, self.checks.home)
-        inherited = self.calendars.get(MAIN, NamedCalendars())
-        self.calendars[app.name] = build_calendars(declared, settings.calendars, settings.blackouts, inherited)
         return settings, zone
 
     def _check_unused(self, app: LoadingApp) -> None:

@@ -19,7 +19,7 @@ import msgspec
 from headworks.connector_api.lists.dates import ALWAYS
 from headworks.connector_api.lists.device_lists import unpack
 from headworks.connector_api.lists.titles import normal_title
-from headworks.model.history.reports import KEY, SHIFT, ReportSpec
+from headworks.model.history.reports import KEY, ReportSpec
 from headworks.model.label_selectors import fits_labels, read_label
 from headworks.model.signals.devices import Labels
 from headworks.signals.labels import DatedLabels, TopicLabels, dated_labels, label_text
@@ -35,7 +35,7 @@ class Grouping:
         self._report, self._topic = report, topic
         rows = unpack(report.listed)
         self.listed = {row["name"]: {name: label_text(cell) for name, cell in row.items()} for row in rows}
-        self.names = tuple(name for name in report.by if name != SHIFT)
+        self.names = tuple(name for name in report.by if name not in report.splits)
         used = {*self.names, *(read_label(selector).name for selector in report.labels)} - {KEY}
         self._dated = dated_labels(report.dated_rows)
         in_lists = {name for labels in (*rows[:1], *topic.listed.values()) for name in labels}

@@ -82,13 +82,25 @@
   with: {topic: t, hold: 5m, measures: {m: {sum: v}}}
   set:
     {title: T, topic: u, keys: k, labels: a=b, by: shift, per: shift, period: 1d, day_starts: "06:00", hold: forever,
-     measures: {n: {sum: v}}, sql: from cells, to: "smtp://h?to=a@b"}
+     measures: {n: {sum: v}}, sql: from cells, to: "smtp://h?to=a@b", bands: {b: "06:00"}}
+- section: WeeklyHours
+  at: shifts.s
+  file: {shifts: {a: "06:00"}}
+  with: {days: Mo-Fr, start: "08:00", stop: "12:00"}
+  set: {days: Sa, except: Mo, start: "09:00", stop: "13:00"}
+  as: {except: days}
 - section: ReportMeasure
   at: reports.r.measures.m
   file: {reports: {r: {topic: t, hold: 5m}}}
   with: {increase: v}
   set: {increase: w, key: k, hold: 1m, unit: K, decimals: 0, resets: true, rollover: 10, max_rate: 1}
 - {section: ReportMeasure, at: reports.r.measures.m, file: &report {reports: {r: {topic: t, hold: 5m}}}, with: {integral: v}, set: {integral: w, time_unit: 1s}}
+- {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {peak: v, over: 15m}, set: {peak: w, over: 30m}}
+- section: ReportMeasure
+  at: reports.r.measures.m
+  file: {reports: {r: {topic: t, hold: 5m, measures: {v: {sum: v}, w: {sum: w}}}}}
+  with: {cost: v, price: 1}
+  set: {cost: w, price: 2}
 - {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {mean: v}, set: {mean: w}}
 - {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {min: v}, set: {min: w}}
 - {section: ReportMeasure, at: reports.r.measures.m, file: *report, with: {max: v}, set: {max: w}}

@@ -1,4 +1,4 @@
-"""Builds `reports:` and `shifts:`. Expressions are checked when a report runs, because that needs DuckDB."""
+"""Builds `reports:`. Expressions are checked when a report runs, because that needs DuckDB."""
 
 from __future__ import annotations
 
@@ -7,9 +7,12 @@ import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
+from msgspec.structs import replace
+
 from headworks.config.building.alerts import destination_url
 from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.building.list_files import Rows, read_rows
+from headworks.config.building.timetables import build_prices, build_timetable, minute_of_day
 from headworks.config.schema.reports import ReportMeasure, ReportSettings
 from headworks.connector_api.lists.device_lists import UNIT_CHARS_MAX, Row, pack
 from headworks.connector_api.lists.findings import Findings
@@ -28,7 +31,6 @@ from headworks.model.history.reports import (
     OWN_COLUMNS,
     REPORTS_MAX,
     SHIFT,
-    SHIFTS_MAX,
     SQL_CHARS_MAX,
     MeasureSpec,
     ReportSpec,
@@ -50,27 +52,21 @@ _KINDS_OF_KEY = {
     "resets": ("increase",),
     "rollover": ("increase",),
     "max_rate": ("increase",),
-    "time_unit": ("integral", "time_in"),
+    "time_unit": ("integral", "time_in", "peak"),
     "interval": ("sum",),
     "stamped": ("sum",),
+    "over": ("peak",),
+    "price": ("cost",),
 }
 _KEY_LIST = ListFormat(columns=("name",), required=("name",), titles={"name": "key"})
-_TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])")
+_BASES = {  # the kinds of the measures that these can name
+    "peak": ("increase", "integral", "sum"),
+    "cost": ("increase", "integral", "sum", "time_in", "starts", "count"),
+}
+_READING_FIELDS = (
+    "kind", "expression", "key", "hold_s", "follows_signal", "resets", "rollover", "max_rate", "interval_s", "stamped",
+)  # fmt: skip
 _COLUMN_NAME = re.compile(r"[^\W\d][\w-]{0,63}")
-
-
-def build_shifts(declared: Declared, shifts: Mapping[str, str]) -> tuple[ShiftSpec, ...]:
-    """The shifts in the order of the day."""
-    if len(shifts) > SHIFTS_MAX:
-        declared.refuse(("shifts",), f"too many shifts (the limit is {SHIFTS_MAX})", key=True)
-    names = dict[int, str]()
-    for name, text in shifts.items():
-        if not (0 < len(name) <= 64 and name.isprintable()):
-            declared.refuse(("shifts", name), "the name of a shift has 1 to 64 printable characters", key=True)
-        minute = _minute_of_day(declared, ("shifts", name), text)
-        if minute is not None and names.setdefault(minute, name) != name:
-            declared.refuse(("shifts", name), f"`{names[minute]}` begins at the same time")
-    return tuple(ShiftSpec(name, minute) for minute, name in sorted(names.items()))
 
 
 def build_reports(declared: Declared, reports: Mapping[str, ReportSettings]) -> tuple[ReportSpec, ...]:
@@ -92,11 +88,19 @@ def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSp
     check_periods(declared, path, settings.per, settings.period, settings.by)
     _check_columns(declared, path, settings)
     patterns, listed, dated_rows = _keys(declared, path, settings.keys)
+    bands = build_timetable(declared, (*path, "bands"), settings.bands)
+    own = {column: _measure(declared, path, column, measure, settings) for column, measure in settings.measures.items()}
+    for column, measure in settings.measures.items():
+        if measure.peak:
+            own[column] = _peak(declared, (*path, "measures", column), own, settings)
+        elif measure.cost:
+            own[column] = _cost(declared, (*path, "measures", column), own, settings, bands)
     return ReportSpec(
         name,
         settings.title or name,
         settings.topic,
-        tuple(_measure(declared, path, column, measure, settings) for column, measure in settings.measures.items()),
+        tuple(own.values()),
+        bands=bands,
         per=settings.per,
         period_s=settings.period,
         by=tuple(settings.by),
@@ -104,7 +108,7 @@ def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSp
         listed=listed,
         dated_rows=dated_rows,
         labels=tuple(settings.labels),
-        day_starts_minute=_minute_of_day(declared, (*path, "day_starts"), settings.day_starts) or 0,
+        day_starts_minute=minute_of_day(declared, (*path, "day_starts"), settings.day_starts) or 0,
         sql=settings.sql,
         to=settings.to and destination_url(declared, settings.to, (*path, "to"), only="mail"),
     )
@@ -130,7 +134,8 @@ def _check_columns(declared: Declared, path: KeyPath, settings: ReportSettings) 
     if len(settings.by) > GROUPING_MAX:
         declared.refuse((*path, "by"), f"`by` has more than {GROUPING_MAX} entries")
     coverages = (f"{name}_coverage" for name in settings.measures)
-    names = [*OWN_COLUMNS, *{SHIFT, *settings.by}, *settings.measures, *coverages]
+    times = (f"{name}_time" for name, measure in settings.measures.items() if measure.peak)
+    names = [*OWN_COLUMNS, *{SHIFT, *settings.by}, *settings.measures, *coverages, *times]
     counts = Counter(name.casefold() for name in names)
     own = [((*path, "by", index), name) for index, name in enumerate(settings.by)]
     own += [((*path, "measures", name), name) for name in settings.measures]
@@ -145,9 +150,9 @@ def _measure(
     declared: Declared, report_path: KeyPath, name: str, settings: ReportMeasure, report: ReportSettings
 ) -> MeasureSpec:
     path = (*report_path, "measures", name)
-    kinds = [kind for kind in MEASURE_KINDS if getattr(settings, kind).strip()]
+    kinds = [kind for kind in (*MEASURE_KINDS, *_BASES) if getattr(settings, kind).strip()]
     if len(kinds) != 1:
-        hint = f"use one of {', '.join(MEASURE_KINDS)}, as in `{{increase: kwh}}`"
+        hint = f"use one of {', '.join((*MEASURE_KINDS, *_BASES))}, as in `{{increase: kwh}}`"
         declared.refuse(path, "a measure needs exactly one calculation", hint, key=True)
         return MeasureSpec(name, "sum", "", 0.0)
     (kind,) = kinds
@@ -172,9 +177,66 @@ def _measure(
         hold_s = 0.0
     elif not 0.001 <= hold_s <= MEMORY_S:
         declared.refuse((*owner_path, "hold"), "`hold` must be `forever`, or between 1ms and 400d")
+    kind = "integral" if kind in _BASES else kind
     return settings.to_spec(
-        MeasureSpec, name=name, kind=kind, expression=expression, hold_s=hold_s, follows_signal=follows_signal
+        MeasureSpec,
+        name=name,
+        kind=kind,
+        expression=expression,
+        hold_s=hold_s,
+        follows_signal=follows_signal,
+        peak_s=0.0,
     )
+
+
+def _peak(
+    declared: Declared, path: KeyPath, measures: Mapping[str, MeasureSpec], report: ReportSettings
+) -> MeasureSpec:
+    """The argument is the name of a measure, or else a rate."""
+    name = str(path[-1])
+    over_s = report.measures[name].over
+    measure = _based_on(declared, path, "peak", measures, report) or measures[name]
+    if not (over_s >= 60 and over_s % 60 == 0 and DAY_S % over_s == 0):
+        declared.refuse((*path, "over"), "a peak needs minutes that divide a day", "write `over: 15m`")
+    elif measure.interval_s and over_s % measure.interval_s:
+        declared.refuse((*path, "over"), "`over` must be a multiple of the `interval` of the totals")
+    return replace(measure, peak_s=over_s)
+
+
+def _cost(
+    declared: Declared,
+    path: KeyPath,
+    measures: Mapping[str, MeasureSpec],
+    report: ReportSettings,
+    bands: Sequence[ShiftSpec],
+) -> MeasureSpec:
+    name = str(path[-1])
+    settings = report.measures[name]
+    if (measure := _based_on(declared, path, "cost", measures, report)) is None:
+        hint = "name a measure that adds up, as in `kwh: {increase: kwh}` and `cost: {cost: kwh, price: 0.32}`"
+        declared.refuse((*path, "cost"), f"`{settings.cost[:64]}` is not a measure that can have a price", hint)
+        return measures[name]
+    if "price" not in settings.model_fields_set:
+        declared.refuse(path, "a cost needs a price", "add one, such as `price: 0.32`", key=True)
+        return measure
+    return replace(measure, prices=build_prices(declared, (*path, "price"), settings.price, bands))
+
+
+def _based_on(
+    declared: Declared, path: KeyPath, kind: str, measures: Mapping[str, MeasureSpec], report: ReportSettings
+) -> MeasureSpec | None:
+    """A measure that reads like the one that it names. None if it names no suitable one."""
+    own, settings = measures[str(path[-1])], report.measures[str(path[-1])]
+    named = report.measures.get(own.expression.strip())
+    if named is None or not any(getattr(named, key) for key in _BASES[kind]):
+        return None
+    base = measures[own.expression.strip()]
+    for key in settings.model_fields_set.intersection(("key", "hold")):
+        declared.refuse((*path, key), f"`{key}` comes from the measure `{base.name}`", "set it there", key=True)
+    if "time_unit" in settings.model_fields_set and base.kind == "integral":
+        declared.refuse((*path, "time_unit"), f"`time_unit` comes from the measure `{base.name}`", key=True)
+    time_unit_s = base.time_unit_s if base.kind in ("integral", "time_in") else own.time_unit_s
+    return replace(own, time_unit_s=time_unit_s, **{field: getattr(base, field) for field in _READING_FIELDS})
 
 
 def _check_time_label(declared: Declared, path: KeyPath, settings: ReportMeasure) -> None:
@@ -230,10 +292,3 @@ def _check_unique(rows: Rows, findings: Findings) -> Rows:
             if lines.setdefault(row["name"], line) != line:
                 raise Refused(f"`{row['name']}` is listed twice", hint="list each key once")
     return rows
-
-
-def _minute_of_day(declared: Declared, path: KeyPath, text: str) -> int | None:
-    if not (match := _TIME_OF_DAY.fullmatch(text)):
-        declared.refuse(path, f"invalid time of day `{text[:40]}`", 'write it like "06:00"')
-        return None
-    return 60 * int(match[1]) + int(match[2])

@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import math
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache
 from typing import Any, NamedTuple
 
@@ -21,9 +21,11 @@ from headworks.connector_api.lists.device_lists import Row, further, unpack
 from headworks.connector_api.lists.node_lists import rows_by_name
 from headworks.foundation.durations import duration_text
 from headworks.model.cluster.placement import NodeChoice
+from headworks.model.history.reports import DAY_MINUTES, ShiftSpec
 from headworks.model.scheduling.triggers import Trigger
 from headworks.model.stage.specs import ONLY_CHANGES
 from headworks.names import short
+from headworks.schedules.calendar import EVERY_DAY
 from headworks.streams.kafka.connection import ClusterConnection
 
 # By struct and field. An empty key puts a value, or the fields of a struct, directly under the parent's key.
@@ -40,6 +42,7 @@ _KEYS: dict[str, dict[str, str]] = {
         "dated_rows": "dates",
     },
     "ReportSpec": {"patterns": "keys", "listed": "keys", "dated_rows": "keys", "day_starts_minute": "day_starts"},
+    "MeasureSpec": {"prices": "price", "peak_s": "over"},
     "StateSpec": {"size_bytes_max": "max_size"},
     "RuleSpec": {"silent_s": "silent_for", "forget_s": "forget_after"},
     "Container": {"shm_bytes": "shm_size", "user": "image.user", "directory": "image.directory"},
@@ -129,7 +132,7 @@ def _struct_values(prefix: str, spec: Any, fields: Collection[str] | None = None
             continue
         key = _KEYS.get(struct, {}).get(field, field.removesuffix("_s").removesuffix("_bytes"))
         if (struct, field) in (("Probe", "target"), ("MeasureSpec", "expression")):
-            key = spec.kind
+            key = spec.kind if struct == "Probe" else "peak" if spec.peak_s else "cost" if spec.prices else spec.kind
         elif (struct, field) == ("PanelSpec", "field"):
             if spec.table or spec.bars:
                 continue
@@ -150,8 +153,10 @@ def _configured(field: str, value: Any) -> Any:
             value = {**value, "streams": _streams(value.get("streams", "embedded"))}
         case "PlatformSpec.dashboards" | "PlatformSpec.reports" | "ReportSpec.measures":
             value = {item.name: item for item in value}
-        case "PlatformSpec.shifts":
-            value = {shift.name: times_text((60 * shift.minute,))[0] for shift in value}
+        case "PlatformSpec.shifts" | "ReportSpec.bands":
+            value = {name: _hours([item for item in value if item.name == name]) for name in {i.name: i for i in value}}
+        case "MeasureSpec.prices":
+            value = {join_key(str(price.since or ""), price.band): price.amount for price in value}
         case "ReportSpec.listed":
             value = {row["name"]: {"listed": True, **row, "name": None} for row in unpack(value)}
         case "ReportSpec.dated_rows" | "StageSpec.dated_rows":
@@ -168,6 +173,18 @@ def _configured(field: str, value: Any) -> Any:
         case _ if value is not None and field in _FORMATS:
             value = _FORMATS[field](value)
     return value
+
+
+def _hours(entries: Sequence[ShiftSpec]) -> str | list[dict[str, Any]]:
+    """The entries of one shift or band."""
+    items = list[dict[str, Any]]()
+    for entry in entries:
+        start, stop = times_text((60 * entry.minute, 60 * ((entry.minute + entry.length_minutes) % DAY_MINUTES)))
+        if not entries[1:] and (entry.is_rest or not entry.length_minutes):
+            return "otherwise" if entry.is_rest else start
+        days = None if entry.days == EVERY_DAY else entry.days
+        items.append({"days": days, "start": start, "stop": stop if entry.length_minutes else None})
+    return items
 
 
 def _dated_row(row: Row) -> tuple[str, Row]:

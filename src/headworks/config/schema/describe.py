@@ -50,7 +50,7 @@ from headworks.config.schema.outbound import OutboundConnections
 from headworks.config.schema.placement import ONLY_DEPLOYED, Access, Needs
 from headworks.config.schema.platform import Application, Engines, MachineHealth, Platform
 from headworks.config.schema.proxy import AcmeSettings, HttpProxy
-from headworks.config.schema.reports import ReportMeasure, ReportSettings
+from headworks.config.schema.reports import ReportMeasure, ReportSettings, WeeklyHours
 from headworks.config.schema.section import NESTED, Section
 from headworks.config.schema.stages import Stage, StageState
 from headworks.config.schema.streams import Sasl, Streams, Tls
@@ -370,6 +370,7 @@ def page() -> str:
         ("`dashboards.*`", Dashboard, None), ("`dashboards.*.panels`", DashboardPanel, None),
         ("`dashboards.*.panels.compare`", ComparedField, None),
         ("`reports.*`", ReportSettings, None), ("`reports.*.measures.*`", ReportMeasure, None),
+        ("`shifts.*` and `reports.*.bands.*`", WeeklyHours, None),
         ("`topics.*`", Topic, None), ("`topics.*.retention`", Retention, None),
         ("`topics.*.schema`", RecordSchema, None), ("`volumes.*`", Volume, None),
         ("`calendars.*`", Calendar, None), ("`blackouts.*`", Blackout, None),

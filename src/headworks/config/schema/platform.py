@@ -37,7 +37,7 @@ from headworks.config.schema.field_types import (
 )
 from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.outbound import OutboundConnections
-from headworks.config.schema.reports import ReportSettings
+from headworks.config.schema.reports import ReportSettings, Timetable
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.streams import AnyStreams, Streams
@@ -189,8 +189,8 @@ class Platform(ConfigFile):
     dashboards: Annotated[dict[str, Dashboard], StoredIn(PlatformSpec, "dashboards")] = Field(
         default={}, description="Up to 50 pages of values and trends in the web console."
     )
-    shifts: Annotated[dict[str, Constant], StoredIn(PlatformSpec, "shifts")] = Field(
-        default={}, description='The times at which shifts begin, for reports: `{day: "06:00", night: "18:00"}`.'
+    shifts: Annotated[Timetable, StoredIn(PlatformSpec, "shifts")] = Field(
+        default={}, description='The hours of up to 12 shifts, for reports: `{day: "06:00", night: "18:00"}`.'
     )
     reports: Annotated[dict[str, ReportSettings], StoredIn(PlatformSpec, "reports")] = Field(
         default={}, description="Up to 100 tables of totals per shift, day or month."

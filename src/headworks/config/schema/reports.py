@@ -2,19 +2,65 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
-from pydantic import Field
+from pydantic import BeforeValidator, Field
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Lifetime, Number, Text
-from headworks.config.schema.history import StoredIn
+from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.section import Section, one_or_many
-from headworks.model.history.reports import MeasureSpec
+from headworks.config.schema.triggers import Texts
+from headworks.model.history.reports import MeasureSpec, ReportSpec, ShiftSpec
+from headworks.schedules.calendar import begins_with_date
+
+ANY = ""  # the date or band of a price that has none
+
+
+class WeeklyHours(Section):
+    """The hours of a shift or band. `"06:00"` is short for `start` alone, which lasts until the next such entry."""
+
+    days: Annotated[Texts, StoredIn(ShiftSpec, "days")] = Field(
+        default=[], description="Weekdays, dates or calendars on which it begins. Default: every day."
+    )
+    except_: Annotated[Texts, Added("0.6.0")] = Field(default=[], alias="except", description="Days to exclude.")
+    start: Annotated[Constant | None, Added("0.6.0")] = Field(
+        default=None, description="The time at which it begins. Default: it takes whole days."
+    )
+    stop: Annotated[Constant | None, StoredIn(ShiftSpec, "length_minutes")] = Field(
+        default=None, description="The time at which it ends, which may be on the next day."
+    )
+
+
+def _as_hours(value: Any) -> Any:
+    """`otherwise` is short for `{}`, which is all the time that no other entry takes."""
+    items = value if isinstance(value, list) else [value]
+    return [({} if item == "otherwise" else {"start": item}) if isinstance(item, str) else item for item in items]
+
+
+def _as_dated(value: Any) -> Any:
+    return value if isinstance(value, dict) and any(map(begins_with_date, value)) else {ANY: value}
+
+
+def _as_banded(value: Any) -> Any:
+    return value if isinstance(value, dict) else {ANY: value}
+
+
+Timetable = dict[
+    str,
+    Annotated[
+        list[WeeklyHours], BeforeValidator(_as_hours, json_schema_input_type=Constant | WeeklyHours | list[WeeklyHours])
+    ],
+]
+_Price = Number | dict[str, Number]
+_Prices = Annotated[
+    dict[str, Annotated[dict[str, Number], BeforeValidator(_as_banded)]],
+    BeforeValidator(_as_dated, json_schema_input_type=Number | dict[str, _Price]),
+]
 
 
 class ReportMeasure(Section):
-    """A column of a report. Set one of the first ten keys to a field, or to an expression in DuckDB's SQL."""
+    """A column of a report. Set one of the keys before `key` to a field, or to an expression in DuckDB's SQL."""
 
     increase: Constant = Field(default="", description="The increase of a counter, such as an energy meter.")
     integral: Constant = Field(default="", description="The integral of a rate, such as kWh from kW.")
@@ -26,6 +72,12 @@ class ReportMeasure(Section):
     last: Constant = Field(default="", description="The value at the end of the period.")
     sum: Constant = Field(default="", description="The sum of the readings.")
     count: Constant = Field(default="", description="The number of readings that are neither null nor false.")
+    peak: Annotated[Constant, Added("0.6.0")] = Field(
+        default="", description="The highest mean of a rate `over` an interval, or the highest rate of another measure."
+    )
+    cost: Annotated[Constant, Added("0.6.0")] = Field(
+        default="", description="The name of another measure, which is multiplied by the `price` of its time."
+    )
     key: Constant = Field(default="", description="Glob pattern for the keys that have this measure. Default: all.")
     hold: Lifetime | None = Field(default=None, description="Overrides the report's `hold`.")
     unit: Constant = Field(default="", description="Unit of measurement of the result, such as `kWh`.")
@@ -44,6 +96,12 @@ class ReportMeasure(Section):
     stamped: Annotated[Literal["start", "end"], StoredIn(MeasureSpec, "stamped")] = Field(
         default="start", description="Whether the time of such a total is the start or the end of its interval."
     )
+    over: Annotated[Duration, StoredIn(MeasureSpec, "peak_s")] = Field(
+        default=0.0, description="The interval of a `peak`: minutes that divide a day, such as `15m`."
+    )
+    price: Annotated[_Prices, StoredIn(MeasureSpec, "prices")] = Field(
+        default={}, description="Of a `cost`: a number, a number for each band, or either by the date it applies from."
+    )
 
 
 class ReportSettings(Section):
@@ -56,7 +114,7 @@ class ReportSettings(Section):
     )
     labels: LabelSelectors = Field(default=[], description="Only devices with these labels, such as `line=2`.")
     by: Annotated[list[Constant], one_or_many] = Field(
-        default=["key"], description="Up to 5 of `key`, `shift`, labels and fields. `[]` gives one row per period."
+        default=["key"], description="Up to 5 of `key`, `shift`, `band`, labels and fields. `[]` gives one total."
     )
     per: Constant = Field(
         default="day",
@@ -68,6 +126,9 @@ class ReportSettings(Section):
         default=None,
         description="How long a value lasts without a further reading: a few intervals of a polled device, or "
         "`forever` for one that reports only changes. Default: by the kind of each signal.",
+    )
+    bands: Annotated[Timetable, StoredIn(ReportSpec, "bands")] = Field(
+        default={}, description="Up to 12 time bands, such as those of a tariff. They are written like `shifts`."
     )
     measures: dict[str, ReportMeasure] = Field(description="Up to 20 columns, by name.")
     sql: Constant = Field(default="", description="A SELECT statement that transforms the table `cells`.")

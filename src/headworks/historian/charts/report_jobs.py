@@ -71,7 +71,8 @@ class ReportJobs:
         reports = [
             _summary(report) for report in platform.reports if job.is_admin or not is_internal_topic(report.topic)
         ]
-        listing = {"schema": "hw.reports/1", "reports": reports, "shifts": [shift.name for shift in platform.shifts]}
+        shifts = list(dict.fromkeys(shift.name for shift in platform.shifts))
+        listing = {"schema": "hw.reports/1", "reports": reports, "shifts": shifts}
         return msgspec.json.encode(self._secrets.redactor().cleaned(listing))
 
     def _run(self, job: ReportJob) -> Generator[str, None, bytes]:

@@ -4,6 +4,7 @@ computing.py  the entry point
 tallies.py    adds up the measures for one range
 scanning.py   reads the days of a range, and as many around it as its keys need
 periods.py    the boundaries of shifts, days and months, and the grid of one request
+views.py      the finer grids of costs and peaks
 readings.py   the values of the measures for one day, sorted by key and time
 summaries.py  reduces them to runs of readings, and caches these
 series.py     books the runs of one key, and the time between them, to the cells; `dated_series.py` by list row

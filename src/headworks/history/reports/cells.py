@@ -12,10 +12,21 @@ from headworks.model.history.reports import MeasureSpec
 NAMED_KEYS_MAX = 3  # in a note
 SIGNIFICANT_DIGITS, INCREASE_DECIMALS = 12, 7  # the rest is the rounding error of sums and differences
 NoteKind = Literal[
-    "missing", "reset", "jump", "glitch", "estimated", "uncertain", "unknown", "repeated", "skipped", "straddling"
+    "missing",
+    "reset",
+    "jump",
+    "glitch",
+    "estimated",
+    "uncertain",
+    "unknown",
+    "repeated",
+    "skipped",
+    "straddling",
+    "coarse",
+    "unpriced",
 ]
 COUNTER_GUESSES: tuple[NoteKind, ...] = ("reset", "jump", "glitch", "estimated")
-_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling")
+_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling", "coarse")
 _PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introduces the keys
     "missing": ("data missing", "from"),
     "estimated": ("estimated", "for"),
@@ -24,6 +35,7 @@ _PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introdu
     "repeated": ("repeated reading", "of"),
     "skipped": ("skipped interval", "of"),
     "straddling": ("interval spans periods", "for"),
+    "coarse": ("readings too far apart", "for"),
 }
 
 
@@ -44,7 +56,7 @@ class Totals:
     """
 
     def __init__(self, measure: MeasureSpec, cell_count: int) -> None:
-        self._measure = measure
+        self.measure = measure
         self.values: list[float | None] = [None] * cell_count
         self.held_ms, self.covered_ms, self.missing_ms = (array("q", bytes(8 * cell_count)) for _ in range(3))
         self.notes = dict[int, Notes]()
@@ -52,7 +64,7 @@ class Totals:
 
     def add(self, cell: int, amount: float) -> None:
         """Add to a sum, or compare with an extreme."""
-        total, kind = self.values[cell], self._measure.kind
+        total, kind = self.values[cell], self.measure.kind
         if total is None:
             self.values[cell] = amount
         elif kind == "min":
@@ -61,6 +73,11 @@ class Totals:
             self.values[cell] = max(total, amount)
         else:
             self.values[cell] = total + amount
+
+    def scale(self, cell: int, factor: float) -> None:
+        """Multiply a sum."""
+        if (total := self.values[cell]) is not None:
+            self.values[cell] = total * factor
 
     def note(self, cell: int, kind: NoteKind, key: str, time_ms: int, times: int = 1) -> None:
         """Record a guess, or a key without data."""
@@ -74,10 +91,11 @@ class Totals:
 
     def merged(self, parts: Sequence[Sequence[int]]) -> Totals:
         """The totals with one cell for each list of cells."""
-        merged = Totals(self._measure, len(parts))
+        merged = Totals(self.measure, len(parts))
+        merged.sparse = self.sparse
         for number, cells in enumerate(parts):
             values = [value for cell in cells if (value := self.values[cell]) is not None]
-            for value in values[-1:] if self._measure.kind == "last" else values:
+            for value in values[-1:] if self.measure.kind == "last" else values:
                 merged.add(number, value)
             merged.held_ms[number] = sum(self.held_ms[cell] for cell in cells)
             merged.covered_ms[number] = sum(self.covered_ms[cell] for cell in cells)
@@ -88,7 +106,7 @@ class Totals:
 
     def combined(self, others: Iterable[Totals]) -> Totals:
         """The totals of this group and others, as if they were one."""
-        combined = Totals(self._measure, len(self.values))
+        combined = Totals(self.measure, len(self.values))
         for item in (self, *others):
             for cell, value in enumerate(item.values):
                 if value is not None:
@@ -107,16 +125,20 @@ class Totals:
 
     def results(self) -> list[float | None]:
         """The value of each cell, in the unit of the measure."""
-        kind, values = self._measure.kind, self.values
+        kind, values = self.measure.kind, self.values
         if kind == "mean":
             pairs = zip(values, self.held_ms, strict=True)
             values = [area / held_ms if area is not None and held_ms else None for area, held_ms in pairs]
         elif kind in ("integral", "time_in"):
-            unit_ms = 1000 * self._measure.time_unit_s
+            unit_ms = 1000 * self.measure.time_unit_s
             values = [total and total / unit_ms for total in values]
         elif kind == "increase":
             values = [total and round(total, INCREASE_DECIMALS) for total in values]
-        return [None if value is None else _rounded(value) for value in values]
+        return [None if value is None else rounded(value) for value in values]
+
+    def times(self) -> list[int | None]:
+        """The time of each cell's peak, if the measure is one."""
+        return [None] * len(self.values)
 
     def coverages(self) -> list[float | None]:
         """Rounded down, so that only a complete cell has 1. None where the group has no key with this measure."""
@@ -130,11 +152,14 @@ class Totals:
         for kind, keys in sorted(self.notes.get(cell, {}).items()):
             if kind == "missing" and not names_keys:
                 continue
+            if kind == "unpriced":
+                yield "no price"
+                continue
             named = []
             for key, (first_ms, times) in sorted(keys.items())[:NAMED_KEYS_MAX]:
                 words = [key or "(no key)"] if names_keys else []
                 if kind not in _UNTIMED:
-                    words.append(f"at {clock(first_ms)}" if times == 1 else f"{times:,} times from {clock(first_ms)}")
+                    words.append(f"at {clock(first_ms)}" if times <= 1 else f"{times:,} times from {clock(first_ms)}")
                 named.append(" ".join(words))
             others = f" and {len(keys) - NAMED_KEYS_MAX:,} more" if len(keys) > NAMED_KEYS_MAX else ""
             phrase, preposition = _PHRASES.get(kind, (kind, "of"))
@@ -142,7 +167,8 @@ class Totals:
             yield f"{prefix} {', '.join(named)}{others}".strip()
 
 
-def _rounded(value: float) -> float | None:
+def rounded(value: float) -> float | None:
+    """Without the rounding error of sums. None if the value is not finite."""
     if value.is_integer():
         return value + 0.0  # not -0
     return float(f"{value:.{SIGNIFICANT_DIGITS}g}") if math.isfinite(value) else None

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from headworks.history.reports.cells import Totals
 from headworks.history.reports.counters import EXCURSION_MS_MAX, Counter, Rise, Step
-from headworks.history.reports.lifetimes import lifetime_of
+from headworks.history.reports.lifetimes import is_coarse, lifetime_of
 from headworks.history.reports.periods import Grid
 from headworks.history.reports.series import Membership, Series
 from headworks.history.reports.summaries import Run, is_good
@@ -106,8 +106,10 @@ class CounterSeries(Series):
             return
         key = self._membership.key
         parts = grid.parts(start_ms, end_ms)
-        booked_ms = max(start_ms, end_ms - 1) if is_polled else end_ms
-        if not is_polled or self._measure.resets or not parts:
+        measure = self._measure
+        booked_ms = max(start_ms, end_ms - 1) if is_polled or measure.peak_s else end_ms
+        is_divided = measure.peak_s or (is_polled and not measure.resets)  # an outage must not end with a peak
+        if not (is_divided and parts):
             slot = grid.slot_at(booked_ms)
             cells = {grid.cell_of[slot]: increase} if slot is not None else {}
         else:
@@ -117,12 +119,15 @@ class CounterSeries(Series):
             totals.add(cell, share)
             if is_estimate:
                 totals.note(cell, "estimated", key, end_ms)
+            elif is_polled and increase > 0 and is_coarse(measure, end_ms - start_ms):
+                totals.note(cell, "coarse", key, end_ms)
         if guess:  # it also concerns the cells to which it has left no increase
-            for cell in {*cells, *(grid.cell_of[slot] for slot, _ in parts)}:
-                totals.note(cell, guess, key, end_ms)
+            is_merged_later = bool(measure.peak_s or measure.prices)  # where it must count once
+            for number, cell in enumerate({*cells, *(grid.cell_of[slot] for slot, _ in parts)}):
+                totals.note(cell, guess, key, end_ms, 0 if number and is_merged_later else 1)
 
     def _shares(self, step: Step[_Arrival], parts: Sequence[tuple[int, int]]) -> dict[int, float]:
-        """Divide an increase by time. A whole number stays whole, and the shares add up to it exactly."""
+        """Divide an increase by time. Except for a peak, a whole number stays whole, and the shares add up to it."""
         start_ms, end_ms, increase, _, _ = step
         length_ms = end_ms - start_ms
         if parts[0][1] == length_ms:
@@ -130,7 +135,7 @@ class CounterSeries(Series):
         shares: dict[int, float] = {}
         elapsed_ms = max(0, self._grid.start_ms - start_ms)
         for slot, part_ms in parts:
-            if increase.is_integer():
+            if increase.is_integer() and not self._measure.peak_s:
                 before, after = (int(increase) * ms // length_ms for ms in (elapsed_ms, elapsed_ms + part_ms))
                 share = float(after - before)
             else:

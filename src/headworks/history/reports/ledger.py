@@ -11,10 +11,10 @@ from headworks.history.files.series_keys import record_key
 from headworks.history.reports.cells import Totals
 from headworks.history.reports.counter_series import CounterSeries
 from headworks.history.reports.dated_series import DatedSeries
-from headworks.history.reports.periods import Grid
 from headworks.history.reports.series import IntervalSeries, Membership, Series
 from headworks.history.reports.summaries import Run, Summaries, Summary
 from headworks.history.reports.table import VALUES_MAX
+from headworks.history.reports.views import View
 from headworks.model.history.reports import MeasureSpec, ReportSpec
 from headworks.model.signals.devices import Labels
 from headworks.signals.grouping import Group, Grouping
@@ -27,10 +27,11 @@ class Ledger:
     """The series of each measure and key, and the totals of each group."""
 
     def __init__(
-        self, report: ReportSpec, grid: Grid, grouping: Grouping, summaries: Summaries, expired_ms: int = 0
+        self, report: ReportSpec, views: Sequence[View], grouping: Grouping, summaries: Summaries, expired_ms: int = 0
     ) -> None:
         self._expired_ms = expired_ms
-        self._measures, self._grid, self.grouping, self._summaries = report.measures, grid, grouping, summaries
+        self._measures, self._views, self.grouping, self._summaries = report.measures, views, grouping, summaries
+        self.grids = [view.grid for view in views]  # by measure
         self._groups = dict[Group, list[Totals]]()
         self.series = [dict[str, _AnySeries | None]() for _ in report.measures]  # None for a key of another measure
         self._key_periods = 0
@@ -81,14 +82,17 @@ class Ledger:
                     self._create(number, key)
             for series in filter(None, known.values()):
                 series.finish()
-        return self._groups
+        return {
+            group: [view.reported(item) for view, item in zip(self._views, totals, strict=True)]
+            for group, totals in self._groups.items()
+        }
 
     def _create(self, number: int, key: str) -> _AnySeries | None:
         parts = list(self._parts(number, key)) if self.has(number, key) else []
         series: _AnySeries | None = DatedSeries(parts) if parts[1:] else next(iter(parts), None)
         if series:
-            self._key_periods += len(self._grid.cell_of)
-            _check_size(self._key_periods, KEY_PERIODS_MAX, "combinations of key, measure and period")
+            self._key_periods += len(self.grids[number].cell_of)
+            self._check_size(self._key_periods, KEY_PERIODS_MAX, "combinations of key, measure and period")
             if self._was_steady(number, key):
                 series.expect_from(self._expired_ms)
         self.series[number][key] = series
@@ -98,7 +102,7 @@ class Ledger:
         """A series for each period in which the key counts."""
         measure, name = self._measures[number], record_key(key)
         for period, labels in self.grouping.periods(name):
-            if (grid := self._grid.within(period)) is None:
+            if (grid := self.grids[number].within(period)) is None:
                 continue
             totals_for = partial(self._totals_for, number, name, labels, {})
             membership = Membership(name, name in self.grouping.listed, totals_for, self._summaries.is_polled(name))
@@ -115,17 +119,20 @@ class Ledger:
         if (group := self.grouping.group_of(key, remembered | listed)) is None:
             return None
         if group not in self._groups:
-            cell_count = len(self._grid.cells)
-            _check_size((len(self._groups) + 1) * cell_count * len(self._measures), VALUES_MAX, "values")
-            self._groups[group] = [Totals(measure, cell_count) for measure in self._measures]
+            cell_counts = [len(grid.cells) for grid in self.grids]
+            self._check_size((len(self._groups) + 1) * sum(cell_counts), VALUES_MAX, "values")
+            self._groups[group] = list(map(Totals, self._measures, cell_counts))
         return self._groups[group][number]
+
+    def _check_size(self, count: int, count_max: int, noun: str) -> None:
+        if count <= count_max:
+            return
+        hint = "choose longer periods, or a shorter range"
+        if any(measure.peak_s for measure in self._measures):
+            hint = "each interval of a peak counts as a period; choose a shorter range, or fewer groups"
+        raise Refused(f"it has more than {count_max:,} {noun}", hint=hint)
 
 
 def _holds_values(measure: MeasureSpec) -> bool:
     """Whether a reading of any age can affect a cell."""
     return measure.holds_forever and not measure.counts_events
-
-
-def _check_size(count: int, count_max: int, noun: str) -> None:
-    if count > count_max:
-        raise Refused(f"it has more than {count_max:,} {noun}", hint="choose longer periods, or a shorter range")

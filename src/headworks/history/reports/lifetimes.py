@@ -9,6 +9,7 @@ from headworks.model.signals.validity import Timing
 from headworks.signals.timelines import MEMORY_MS, Lifetime
 
 SKIPPED_INTERVALS = 1.5  # a longer time between two interval totals means that one is missing
+COARSE_INTERVALS = 1.1  # of a peak, which a longer time between two readings may hide
 
 
 @lru_cache(4096)
@@ -37,6 +38,11 @@ def run_gap_ms_max(measure: MeasureSpec, timing: Timing) -> int:
     regular_ms = round(SKIPPED_INTERVALS * interval_ms) or MEMORY_MS
     lifetime = lifetime_of(measure, timing)
     return regular_ms if measure.interval_s else min(regular_ms, max(lifetime.hold_ms, lifetime.bridged_ms))
+
+
+def is_coarse(measure: MeasureSpec, elapsed_ms: float) -> bool:
+    """Whether readings are too far apart for a peak."""
+    return 0 < COARSE_INTERVALS * measure.peak_s * 1000 < elapsed_ms
 
 
 def centre_offset_ms(measure: MeasureSpec) -> int:

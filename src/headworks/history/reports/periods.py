@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import copy
 from datetime import date, datetime, time, timedelta, tzinfo
 from itertools import pairwise
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from headworks.errors import Refused
-from headworks.model.history.reports import SHIFT, TOTAL, ShiftSpec, period_minutes
+from headworks.model.history.reports import DAY_MINUTES, SHIFT, TOTAL, ShiftSpec, period_minutes
 
-MINUTE_MS, DAY_MINUTES = 60_000, 1440
+MINUTE_MS = 60_000
 PERIODS_MAX = 200_000
+IDLE_DAYS_MAX = 400  # since the last shift
 _DAYS_MAX = {"week": 7, "month": 31, "year": 366}  # in one period
+T = TypeVar("T")
 
 
 class Calendar(NamedTuple):
@@ -31,19 +33,49 @@ class Calendar(NamedTuple):
         count = len(span) // MINUTE_MS // (period_minutes(per) or DAY_MINUTES)
         if count * (len(self.shifts) if per == SHIFT else 1) > PERIODS_MAX:
             raise Refused(f"it has more than {PERIODS_MAX:,} periods", hint="choose longer periods, or a shorter range")
-        days = self._days(span, 2 + _DAYS_MAX.get(per, 0))
-        starts = sorted({start for day in days for start in self._starts_on(per, day)})
+        if per == SHIFT:
+            starts = sorted(self.shift_names(span))
+        else:
+            days = self._days(span, 2 + _DAYS_MAX.get(per, 0))
+            starts = sorted({start for day in days for start in self._starts_on(per, day)})
         return starts[bisect_right(starts, span.start) - 1 : bisect_left(starts, span.stop) + 1]
 
     def previous(self, per: str, now_ms: int) -> range:
-        """The latest period that has ended."""
+        """The latest period that has ended. The time between shifts is not a shift."""
+        if per == SHIFT and self.shifts[-1].is_rest and self.shifts[1:]:
+            return self._previous_shift(now_ms)
         end_ms = self.starts(per, range(now_ms, now_ms + 1))[0]
         return range(self.starts(per, range(end_ms - 1, end_ms))[0], end_ms)
 
+    def _previous_shift(self, now_ms: int) -> range:
+        names = self.shift_names(range(now_ms - IDLE_DAYS_MAX * DAY_MINUTES * MINUTE_MS, now_ms))
+        for start_ms, end_ms in reversed(list(pairwise(sorted(names)))):
+            if end_ms <= now_ms and names[start_ms] != self.shifts[-1].name:
+                return range(start_ms, end_ms)
+        raise Refused(f"cannot find the last shift: none has ended in {IDLE_DAYS_MAX} days")
+
     def shift_names(self, span: range) -> dict[int, str]:
         """The shifts around a span, by their start."""
-        days = self._days(span, 2)
-        return {self.instant(day, shift.minute): shift.name for day in days for shift in self.shifts}
+        return self.timetable(self.shifts, span)
+
+    def timetable(self, entries: Sequence[ShiftSpec], span: range) -> dict[int, str]:
+        """The names of the shifts or bands around a span, by each time at which one begins or resumes."""
+        days = list(self._days(span, 3)) if entries else []
+        daily = {
+            self.instant(day, item.minute): item.name for day in days for item in entries if not item.length_minutes
+        }
+        layers = [(start_ms, end_ms, daily[start_ms]) for start_ms, end_ms in pairwise(sorted(daily))]
+        layers += [
+            (self.instant(day, item.minute), self.instant(day, item.minute + item.length_minutes), item.name)
+            for item in reversed(entries)
+            for day in days
+            if item.length_minutes and day in item.days
+        ]
+        edges = sorted({edge for start_ms, end_ms, _ in layers for edge in (start_ms, end_ms)})
+        top = dict[int, tuple[int, int, str]]()
+        for layer in layers:
+            top.update(dict.fromkeys(edges[bisect_left(edges, layer[0]) : bisect_left(edges, layer[1])], layer))
+        return {edge: top[edge][2] for before, edge in pairwise(sorted(top)) if top[edge] != top[before]}
 
     def instant(self, day: date, minute: int) -> int:
         """A repeated time means its first occurrence, and a skipped one is postponed by the length of the gap."""
@@ -60,8 +92,6 @@ class Calendar(NamedTuple):
 
     def _starts_on(self, per: str, day: date) -> Sequence[int]:
         first = self.day_starts_minute
-        if per == SHIFT:
-            return [self.instant(day, shift.minute) for shift in self.shifts]
         if (minutes := period_minutes(per)) is None:
             begins = {"day": True, "week": day.weekday() == 0, "month": day.day == 1, "year": day.day == day.month == 1}
             return [self.instant(day, first)] if begins[per] else []
@@ -71,42 +101,61 @@ class Calendar(NamedTuple):
 
 
 class Cell(NamedTuple):
-    """A period, or the time of one shift in it."""
+    """A period, or the time of one shift or band in it. Only the grid of a cost has prices."""
 
     start_ms: int
     end_ms: int
     shift: str
+    band: str = ""
+    price: float | None = None
 
 
 class Grid:
     """Divides a range into slots, each of which lies in one cell, and either within a gap or outside all gaps.
 
     `starts` has the boundaries of whole periods. The slots end at `now_ms`, and no slot crosses `changes_ms`.
+    `shifts`, `bands` and `prices` are keyed by the times at which they begin.
     """
 
     def __init__(
         self,
         starts: Sequence[int],
-        shifts: dict[int, str],
+        shifts: Mapping[int, str],
         gaps: Sequence[range],
         now_ms: int,
-        changes_ms: Iterable[int] = (),
+        changes_ms: Collection[int] = (),
+        *,
+        bands: Mapping[int, str] | None = None,
+        prices: Mapping[int, float | None] | None = None,
     ) -> None:
         self.start_ms, self.end_ms = starts[0], min(starts[-1], now_ms)
         self.now_ms, self._starts = now_ms, starts
+        self._shifts, self._bands, self._gaps, self._changes_ms = shifts, bands or {}, gaps, changes_ms
         gap_edges = (edge for gap in gaps for edge in (gap.start, gap.stop))
-        inner = (edge for edge in (*starts, *shifts, *gap_edges, *changes_ms) if self.start_ms < edge < self.end_ms)
-        self.edges = sorted({self.start_ms, *inner, self.end_ms})
-        numbers, shift_starts = dict[Cell, int](), sorted(shifts)
-        self.cell_of = list[int]()  # by slot
-        for edge in self.edges[:-1]:
-            shift = shifts[shift_starts[bisect_right(shift_starts, edge) - 1]] if shifts else ""
-            self.cell_of.append(numbers.setdefault(Cell(*self.period_at(edge), shift), len(numbers)))
+        edges = (*starts, *shifts, *self._bands, *(prices or ()), *gap_edges, *changes_ms)
+        self.edges = sorted({self.start_ms, *(at for at in edges if self.start_ms < at < self.end_ms), self.end_ms})
+        firsts, numbers = self.edges[:-1], dict[Cell, int]()
+        parts = _values_at(shifts, firsts, ""), _values_at(self._bands, firsts, ""), _values_at(prices, firsts, None)
+        self.cell_of = [  # by slot
+            numbers.setdefault(Cell(*self.period_at(edge), shift, band, price), len(numbers))
+            for edge, shift, band, price in zip(firsts, *parts, strict=True)
+        ]
         self.cells = list(numbers)
         self.is_gap = [False] * len(self.cell_of)
         for gap in gaps:
             for slot, _ in self.parts(gap.start, gap.stop):
                 self.is_gap[slot] = True
+
+    def priced(self, prices: Mapping[int, float | None]) -> Grid:
+        """The same cells, divided by price."""
+        arguments = self._starts, self._shifts, self._gaps, self.now_ms, self._changes_ms
+        return Grid(*arguments, bands=self._bands, prices=prices)
+
+    def in_intervals(self, starts: Sequence[int]) -> Grid:
+        """Has a cell for each interval, but keeps the periods, from whose start a new key is expected."""
+        grid = Grid(starts, {}, self._gaps, self.now_ms, [*self._changes_ms, *self._starts])
+        grid._starts = sorted({starts[0], *self._starts, starts[-1]})
+        return grid
 
     def within(self, span: range) -> Grid | None:
         """The same slots and cells, but a range that is limited to a span between edges. None if that is empty."""
@@ -137,3 +186,10 @@ class Grid:
     def edges_within(self, span: range) -> list[int]:
         """The edges that divide a span."""
         return self.edges[bisect_right(self.edges, span.start) : bisect_left(self.edges, span.stop)]
+
+
+def _values_at(by_start: Mapping[int, T] | None, times_ms: Sequence[int], default: T) -> list[T]:
+    if not by_start:
+        return [default] * len(times_ms)
+    starts = sorted(by_start)
+    return [by_start[starts[bisect_right(starts, time_ms) - 1]] for time_ms in times_ms]

@@ -13,7 +13,6 @@ from functools import reduce
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.reports.counters import LOOKBACK_MS
 from headworks.history.reports.ledger import Ledger
-from headworks.history.reports.periods import Grid
 from headworks.history.reports.readings import day_span
 from headworks.history.reports.summaries import Run, Summaries, is_good
 from headworks.model.history.reports import ReportSpec
@@ -27,13 +26,14 @@ _RunsByKey = dict[str, list[Run]]
 class Scan:
     """`days` are those that have readings, in order."""
 
-    def __init__(self, report: ReportSpec, grid: Grid, days: list[int], summaries: Summaries, ledger: Ledger) -> None:
-        self._grid, self._summaries, self._ledger = grid, summaries, ledger
+    def __init__(self, report: ReportSpec, days: list[int], summaries: Summaries, ledger: Ledger) -> None:
+        self._grids, self._summaries, self._ledger = ledger.grids, summaries, ledger
+        start_ms, end_ms = min(grid.start_ms for grid in self._grids), max(grid.end_ms for grid in self._grids)
         lookback_ms = LOOKBACK_MS if any(measure.kind == "increase" for measure in report.measures) else 0
-        oldest = bisect_left(days, (grid.start_ms - CONTEXT_MS) // DAY_MS)
+        oldest = bisect_left(days, (start_ms - CONTEXT_MS) // DAY_MS)
         self._margin_ms = max(round(measure.interval_s * 1000) for measure in report.measures)
-        first = bisect_left(days, (grid.start_ms - max(self._margin_ms, lookback_ms)) // DAY_MS)
-        end = bisect_left(days, -(-(grid.end_ms + self._margin_ms) // DAY_MS))
+        first = bisect_left(days, (start_ms - max(self._margin_ms, lookback_ms)) // DAY_MS)
+        end = bisect_left(days, -(-(end_ms + self._margin_ms) // DAY_MS))
         self._before, self._within, self._after = days[oldest:first], days[first:end], days[end:]
         self._pasts = [_RunsByKey() for _ in report.measures]  # the runs that determine the state after `_before`
 
@@ -43,8 +43,10 @@ class Scan:
         self._ledger.add([[run for runs in past.values() for run in runs] for past in self._pasts])
         for count, day in enumerate(self._within, 1):
             span = day_span(day)
-            edges = self._grid.edges_within(range(span.start - self._margin_ms, span.stop + self._margin_ms))
-            for summary in self._summaries.of(day, edges, is_final=self._grid.now_ms not in edges):
+            near = range(span.start - self._margin_ms, span.stop + self._margin_ms)
+            edges = [grid.edges_within(near) for grid in self._grids]
+            is_final = not any(self._grids[0].now_ms in of_measure for of_measure in edges)
+            for summary in self._summaries.of(day, edges, is_final=is_final):
                 self._ledger.add(summary)
                 yield f"reading day {count:,} of {len(self._within):,}"
         for day in self._after:

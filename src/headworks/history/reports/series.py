@@ -11,7 +11,13 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from headworks.history.reports.cells import NoteKind, Totals
-from headworks.history.reports.lifetimes import SKIPPED_INTERVALS, centre_offset_ms, lifetime_of, summed_interval_ms
+from headworks.history.reports.lifetimes import (
+    SKIPPED_INTERVALS,
+    centre_offset_ms,
+    is_coarse,
+    lifetime_of,
+    summed_interval_ms,
+)
 from headworks.history.reports.periods import Grid
 from headworks.history.reports.summaries import Run, is_good
 from headworks.model.history.reports import MeasureSpec
@@ -128,6 +134,8 @@ class Series:
         self._doubts = ["uncertain"] if run.doubt == "uncertain" else []
         if measure.follows_signal and self._timing.kind == "unknown" and not measure.counts_events:
             self._doubts.append("unknown")
+        if not measure.interval_s and is_coarse(measure, self._timing.interval_s * 1000):
+            self._doubts.append("coarse")
 
     def _valid_parts(self, following: Run | None) -> list[tuple[int, int]]:
         """The periods after the last good reading that have a value."""
@@ -162,10 +170,10 @@ class Series:
             margin_ms = interval_ms // STRADDLING_PARTS
             inner = range(int(start_ms + margin_ms), int(start_ms + interval_ms - margin_ms))
             for slot, _ in grid.parts(inner.start, inner.stop):
-                period_start_ms, period_end_ms, _ = grid.cells[cell := grid.cell_of[slot]]
-                is_coarse = interval_ms * STRADDLING_PARTS > period_end_ms - period_start_ms
+                period_start_ms, period_end_ms, *_ = grid.cells[cell := grid.cell_of[slot]]
+                is_long = interval_ms * STRADDLING_PARTS > period_end_ms - period_start_ms
                 crosses = inner.start < period_start_ms or inner.stop > period_end_ms
-                if (crosses and is_coarse) or self._spans_shifts(inner):
+                if (crosses and is_long) or self._spans_shifts(inner):
                     totals.note(cell, "straddling", self._membership.key, time_ms)
 
     def _spans_shifts(self, period: range) -> bool:

@@ -109,23 +109,26 @@ class Summaries:
     def of_states(self, tables: Iterable[pa.Table]) -> Iterator[Summary]:
         """A run for each of the last readings that have expired."""
         for rows in self._readings.of(map(table_source, tables), self._keys):
-            yield _summarize(rows, self._measures, rows["time"].combine_chunks(), lambda *_: _Dividers(MEMORY_MS, ()))
+            slots = [rows["time"].combine_chunks()] * len(self._measures)
+            yield _summarize(rows, self._measures, slots, lambda *_: _Dividers(MEMORY_MS, ()))
 
-    def of(self, day: int, edges: Sequence[int] = (), *, is_final: bool = True) -> Iterator[Summary]:
-        """The runs of a day in parts. No run crosses one of the `edges`. Only final edges are worth caching."""
+    def of(self, day: int, edges: Sequence[Sequence[int]] = (), *, is_final: bool = True) -> Iterator[Summary]:
+        """The runs of a day in parts. No run crosses the `edges` of its measure. Only final ones are worth caching."""
         span = day_span(day)
         key = self._cache_key(day, self._identity, edges, self._timelines.fingerprint(span)) if is_final else None
         if cached := self._cached(key):
             yield from _decode_summary(cached)
             return
         parts, count = list[Summary](), 0
-        of_timeline = cache(partial(_dividers, span, edges))
+        edges_of = dict(zip(self._measures, map(tuple, edges or [()] * len(self._measures)), strict=True))
+        of_timeline = cache(lambda measure, timeline: _dividers(span, edges_of[measure], measure, timeline))
 
         def dividers(measure: MeasureSpec, series_key: str) -> _Dividers:
             return of_timeline(measure, self.timeline(measure, series_key))
 
         for rows in self._readings.of(self._days.sources(day), self._keys):
-            summary = _summarize(rows, self._measures, _slots(rows["time"].combine_chunks(), span, edges), dividers)
+            slots_of = cache(partial(_slots, rows["time"].combine_chunks(), span))
+            summary = _summarize(rows, self._measures, list(map(slots_of, edges_of.values())), dividers)
             count += sum(map(len, summary))
             if count <= CACHED_RUNS_MAX:
                 parts.append(summary)
@@ -186,9 +189,11 @@ def _dividers(day: range, edges: Sequence[int], measure: MeasureSpec, timeline: 
     return _Dividers(gap_ms_max, timeline.boundaries_within(day))
 
 
-def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], slots: pa.Array, dividers: _DividersOf) -> Summary:
+def _summarize(
+    rows: pa.Table, measures: Sequence[MeasureSpec], slots: Sequence[pa.Array], dividers: _DividersOf
+) -> Summary:
     keys, times = rows["key"].combine_chunks(), rows["time"].combine_chunks()
-    common = {"key": keys, "time": times, "key_number": _numbered(_changes(keys)), "slot": slots}
+    common = {"key": keys, "time": times, "key_number": _numbered(_changes(keys))}
     common |= {name: rows[name].combine_chunks() for name in (UNCERTAIN, NEVER_COPY, RETAINED)}
     if LABELS in rows.column_names:
         common[LABELS] = rows[LABELS].combine_chunks()
@@ -198,7 +203,7 @@ def _summarize(rows: pa.Table, measures: Sequence[MeasureSpec], slots: pa.Array,
         values = rows[str(number)].combine_chunks()
         is_foreign = pc.is_inf(values).fill_null(False)
         values = pc.if_else(is_foreign, math.nan, values) if is_foreign.true_count else values
-        readings = pa.table(common | {"value": values, "foreign": is_foreign})
+        readings = pa.table(common | {"value": values, "foreign": is_foreign, "slot": slots[number]})
         if instants.false_count and measure.kind == "increase":  # otherwise the last to arrive is the current one
             order = [(name, "ascending") for name in ("instant", "value", UNCERTAIN)]
             order += [(LABELS, "ascending")] if LABELS in common else []

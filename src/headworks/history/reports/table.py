@@ -17,7 +17,7 @@ from headworks.history.database import RowDatabase
 from headworks.history.files.parquet_columns import TIME
 from headworks.history.reports.cells import COUNTER_GUESSES, NoteKind, Totals
 from headworks.history.reports.periods import Cell, Grid
-from headworks.model.history.reports import KEY, SHIFT, ReportSpec
+from headworks.model.history.reports import BAND, KEY, SHIFT, ReportSpec
 from headworks.signals.grouping import Group
 from headworks.signals.index import natural
 
@@ -34,6 +34,8 @@ _NOTE_WARNINGS: dict[tuple[NoteKind, ...], str] = {
     "remove them with `hw topic correct --deduplicate`",
     ("skipped",): "the total of an interval is missing from {}",
     ("straddling",): "the interval of a total spans several periods in {}; choose longer periods",
+    ("coarse",): "readings are further apart than the interval of a peak in {}, so it may be too low",
+    ("unpriced",): "a price is missing from {}",
 }
 
 
@@ -75,7 +77,7 @@ class Tabulation:
         self._remarks = defaultdict[int, list[str]](list)  # of all groups, by cell
         for cell in sorted({cell for cell, is_gap in zip(grid.cell_of, grid.is_gap, strict=True) if is_gap}):
             self._remarks[cell].append(GAP)
-        for cell in (number for number, (_, end_ms, _) in enumerate(grid.cells) if end_ms > grid.now_ms):
+        for cell in (number for number, cell in enumerate(grid.cells) if cell.end_ms > grid.now_ms):
             self._remarks[cell].append(IN_PROGRESS)
 
     def cells(self) -> Table:
@@ -90,10 +92,10 @@ class Tabulation:
     def totals(self) -> Table:
         """A row for each group, over the whole range."""
         grid, has_shifts = self._grid, SHIFT in self._report.by
-        parts = defaultdict[str, list[int]](list)
+        parts = defaultdict[tuple[str, str], list[int]](list)
         for number, cell in enumerate(grid.cells):
-            parts[cell.shift if has_shifts else ""].append(number)
-        cells = [Cell(grid.start_ms, grid.cells[-1].end_ms, shift) for shift in parts]
+            parts[cell.shift if has_shifts else "", cell.band].append(number)
+        cells = [Cell(grid.start_ms, grid.cells[-1].end_ms, shift, band) for shift, band in parts]
         remarks = {
             number: sorted({remark for cell in part for remark in self._remarks.get(cell, ())})
             for number, part in enumerate(parts.values())
@@ -125,15 +127,18 @@ class Tabulation:
     def _columns(self, *, has_shifts: bool) -> list[Column]:
         measures = self._report.measures
         rated_by = [f"{measure.name}_coverage" for measure in measures] if len(measures) > 1 else []
-        names = [SHIFT] * has_shifts + [name for name in self._report.by if name != SHIFT]
+        by, splits = self._report.by, self._report.splits
+        names = [SHIFT] * has_shifts + [BAND] * (BAND in splits) + [name for name in by if name not in splits]
+        values = list[Column]()
+        for measure, coverage in zip(measures, rated_by or ["coverage"], strict=True):
+            values.append(Column(measure.name, "number", measure.unit, measure.decimals, coverage))
+            if measure.peak_s:
+                values.append(Column(f"{measure.name}_time", "time"))
         return [
             Column("time", "time"),
             Column("until", "time"),
             *(Column(name, "text") for name in names),
-            *(
-                Column(measure.name, "number", measure.unit, measure.decimals, coverage)
-                for measure, coverage in zip(measures, rated_by or ["coverage"], strict=True)
-            ),
+            *values,
             Column("coverage", "coverage"),
             Column("notes", "text"),
             *(Column(name, "coverage") for name in rated_by),
@@ -150,16 +155,18 @@ class Tabulation:
     ) -> Iterator[Row | None]:
         """None for the cells in which the group has no key."""
         noted = {*remarks, *(cell for item in totals for cell in item.notes)}
-        results = zip(*(item.results() for item in totals), strict=True)
+        columns = ([item.results(), item.times()] if item.measure.peak_s else [item.results()] for item in totals)
+        results = zip(*chain.from_iterable(columns), strict=True)
         coverages = zip(*(item.coverages() for item in totals), strict=True)
         absent = (None,) * len(totals)
         for number, (cell, values, rates) in enumerate(zip(cells, results, coverages, strict=True)):
-            if values == rates == absent:
+            if rates == absent and values.count(None) == len(values):
                 yield None
                 continue
             lowest = min([rate for rate in rates if rate is not None], default=0.0)
             notes = "; ".join([*self._notes(totals, number), *remarks.get(number, ())]) if number in noted else ""
-            yield (*cell[: 2 + has_shifts], *group, *values, lowest, notes, *(rates if len(rates) > 1 else ()))
+            head = (*cell[: 2 + has_shifts], cell.band) if cell.band else cell[: 2 + has_shifts]
+            yield (*head, *group, *values, lowest, notes, *(rates if len(rates) > 1 else ()))
 
     def _notes(self, totals: Sequence[Totals], cell: int) -> Iterator[str]:
         """A note that applies to all measures names none."""

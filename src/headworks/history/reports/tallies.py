@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pyarrow as pa
+from msgspec.structs import replace
 
 from headworks.foundation.sizes import pluralize
 from headworks.history.database import RowDatabase
@@ -18,7 +19,8 @@ from headworks.history.reports.periods import Calendar, Grid
 from headworks.history.reports.readings import KeyFilter, Readings, StoredDays
 from headworks.history.reports.scanning import Scan
 from headworks.history.reports.summaries import Cache, Summaries
-from headworks.model.history.reports import SHIFT, ReportSpec
+from headworks.history.reports.views import view_of
+from headworks.model.history.reports import BAND, SHIFT, ReportSpec
 from headworks.model.signals.spans import CollectingSource
 from headworks.signals.grouping import Group, Grouping
 from headworks.signals.labels import TopicLabels
@@ -59,7 +61,9 @@ def tally(
     shifts = calendar.shift_names(range(starts[0], starts[-1])) if SHIFT in (report.per, *report.by) else {}
     grouping, zone = Grouping(report, history.labels), str(calendar.zone)
     gaps = [*history.gaps, *filter(None, [range(history.expiry.before_ms)])]
-    grid = Grid(starts, shifts, gaps, now_ms, grouping.edges)
+    bands = calendar.timetable(report.bands if BAND in report.splits else (), range(starts[0], starts[-1]))
+    grid = Grid(starts, shifts, gaps, now_ms, grouping.edges, bands=bands)
+    views = [view_of(measure, report, calendar, grid) for measure in report.measures]
     prefixes = grouping.prefixes  # the filter ignores labels, so that editing them does not outdate the cache
     timelines = Timelines(history.sources, report.topic, _gap_edges(history), grouping.selects)
     per_node, marking_keys = history.labels.per_node, timelines.null_marking_keys
@@ -75,12 +79,12 @@ def tally(
             KeyFilter(grouping.selects, prefixes) if prefixes else KeyFilter(),
             timelines=timelines,
             cache=history.cache,
-            identity=(history.version, zone, report.measures, selection),
+            identity=(history.version, zone, [replace(item, prices=()) for item in report.measures], selection),
         )
-        ledger = Ledger(report, grid, grouping, summaries, history.expiry.before_ms)
+        ledger = Ledger(report, views, grouping, summaries, history.expiry.before_ms)
         for summary in summaries.of_states(history.expiry.states or ()):
             ledger.resume(summary)
-        yield from Scan(report, grid, history.days.numbers, summaries, ledger).run()
+        yield from Scan(report, history.days.numbers, summaries, ledger).run()
         expired_keys = _expired_keys(filter(ledger.was_steady, timelines.keys), history, summaries)
         groups = ledger.finish(expired_keys)
         warnings = list(_missing_fields(report, readings, history.days))

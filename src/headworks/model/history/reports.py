@@ -3,26 +3,59 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from datetime import date
 from typing import Annotated, Literal, get_args
 
 import msgspec
 
 from headworks.foundation.durations import duration
 from headworks.model.compatibility import Since
+from headworks.schedules.calendar import EVERY_DAY, Calendar
 
 REPORTS_MAX, MEASURES_MAX, GROUPING_MAX, SHIFTS_MAX = 100, 20, 5, 12
 LISTED_KEYS_MAX, EXPRESSION_CHARS_MAX, SQL_CHARS_MAX = 20_000, 1000, 20_000
-DAY_S = 86_400
+HOURS_MAX, PRICES_MAX = 50, 1000  # the entries of all shifts or bands, and the dates of a price
+DAY_S, DAY_MINUTES = 86_400, 1440
 MEMORY_S = 400 * DAY_S  # how long a key's last reading matters
-KEY, SHIFT, TOTAL = "key", "shift", "total"
+KEY, SHIFT, BAND, TOTAL = "key", "shift", "band", "total"
+OTHER = "other"  # the time outside all shifts or bands, unless it has a name
 NAMED_PERIODS = ("hour", SHIFT, "day", "week", "month", "year")
 OWN_COLUMNS = ("time", "until", "coverage", "notes")
 MeasureKind = Literal["increase", "integral", "mean", "min", "max", "time_in", "starts", "last", "sum", "count"]
 MEASURE_KINDS: tuple[MeasureKind, ...] = get_args(MeasureKind)
 
 
+class ShiftSpec(msgspec.Struct, frozen=True):
+    """A shift or a time band, which begins at `minute`.
+
+    One with a length is a *window* on its `days`, and the first of overlapping windows applies. The others fill the
+    remaining time of every day, each until the next one begins.
+    """
+
+    name: str
+    minute: int
+    length_minutes: Annotated[int, Since("0.6.0", restarts=False, ignorable=False)] = 0
+    days: Annotated[Calendar, Since("0.6.0", restarts=False, ignorable=False)] = EVERY_DAY
+
+    @property
+    def is_rest(self) -> bool:
+        """Whether it stands for the time outside all others."""
+        return (self.minute, self.length_minutes, self.days) == (0, DAY_MINUTES, EVERY_DAY)
+
+
+class PriceSpec(msgspec.Struct, frozen=True):
+    """Applies until the next date. Without a `band`, it applies at all hours."""
+
+    since: date | None
+    band: str
+    amount: float
+
+
 class MeasureSpec(msgspec.Struct, frozen=True):
-    """One column of a report. `expression` is in DuckDB's SQL, and `key` is a glob pattern."""
+    """One column of a report. `expression` is in DuckDB's SQL, and `key` is a glob pattern.
+
+    With `prices`, the column has the cost of the measure. With `peak_s`, it has its highest rate in such an interval.
+    """
 
     name: str
     kind: MeasureKind
@@ -38,6 +71,8 @@ class MeasureSpec(msgspec.Struct, frozen=True):
     follows_signal: Annotated[bool, Since("0.6.0", restarts=False, ignorable=False)] = False  # it has no `hold`
     interval_s: Annotated[float, Since("0.6.0", restarts=False, ignorable=False)] = 0.0  # of which a reading is a total
     stamped: Annotated[Literal["start", "end"], Since("0.6.0", restarts=False, ignorable=False)] = "start"
+    prices: Annotated[tuple[PriceSpec, ...], Since("0.6.0", restarts=False, ignorable=False)] = ()
+    peak_s: Annotated[float, Since("0.6.0", restarts=False, ignorable=False)] = 0.0
 
     @property
     def counts_events(self) -> bool:
@@ -75,13 +110,12 @@ class ReportSpec(msgspec.Struct, frozen=True):
     sql: str = ""
     to: str = ""
     dated_rows: Annotated[str, Since("0.6.0", restarts=False, ignorable=False)] = ""
+    bands: Annotated[tuple[ShiftSpec, ...], Since("0.6.0", restarts=False, ignorable=False)] = ()
 
-
-class ShiftSpec(msgspec.Struct, frozen=True):
-    """A shift lasts from this minute of each day until the next shift begins."""
-
-    name: str
-    minute: int
+    @property
+    def splits(self) -> tuple[str, ...]:
+        """The entries of `by` that divide time instead of devices. Without bands, `band` is an ordinary label."""
+        return tuple(name for name in ((SHIFT, BAND) if self.bands else (SHIFT,)) if name in self.by)
 
 
 def period_minutes(per: str) -> int | None:
