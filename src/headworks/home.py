@@ -30,6 +30,7 @@ class Layout:
     APPLIED_FILES = "runtime/applied-files"  # the source files of the applied configuration
     DISK_RESERVE = "runtime/reserve"  # preallocated spare files for recovery from a full disk; not backed up
     QUERY_CACHE = "runtime/query-cache"  # records that `hw query` has converted; safe to delete, not backed up
+    QUERY_SLOTS = "runtime/query-slots"  # the lock files that limit concurrent remote queries; not backed up
     UNITS = "runtime/units"  # `APP/UNIT/INSTANCE` for each instance: its output, its reports, its lock
     VOLUME_RECORDS = "runtime/volumes"  # one record for each volume, and each `data:` directory that has held data
     SERVICE_PINS = "runtime/services"  # `NAME.json` for each service with `use:`: its recipe, ports, user and programs

@@ -74,6 +74,7 @@ class CliContext:
         self.record = CommandRecord()
         self.move = False  # whether this directory may take over another directory's platform
         self.overwrite = False  # whether a remote change may discard one that its checkout lacks
+        self.is_remote = False  # the command came over SSH
         self.is_restricted = False  # a remote caller other than an administrator, who must not bypass the API
         self.working_copy: SentConfig | None = None  # the configuration that a remote caller has sent
 

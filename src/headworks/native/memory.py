@@ -1,4 +1,4 @@
-"""Anonymous files, and tuning of the allocator."""
+"""Anonymous files, a limit on memory, and tuning of the allocator."""
 
 import ctypes
 import os
@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from headworks.native import IS_LINUX
 
-__all__ = ["anonymous_file", "use_one_arena"]
+__all__ = ["anonymous_file", "limit_memory_growth", "use_one_arena"]
 
 _MFD_CLOEXEC = 1
 _M_ARENA_MAX = -8
@@ -25,6 +25,20 @@ def anonymous_file(label: str) -> int:
     if fd < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return fd
+
+
+def limit_memory_growth(size_bytes: int) -> None:
+    """On Linux, make allocations fail once this process has grown by that much, and kill it first if memory is low."""
+    if IS_LINUX:
+        import resource
+
+        with open("/proc/self/statm", encoding="ascii") as statm:
+            used_bytes = int(statm.read().split()[5]) * resource.getpagesize()
+        limits = [limit for limit in resource.getrlimit(resource.RLIMIT_DATA) if limit != resource.RLIM_INFINITY]
+        limit = min([used_bytes + size_bytes, *limits])
+        resource.setrlimit(resource.RLIMIT_DATA, (limit, limit))
+        with suppress(OSError), open("/proc/self/oom_score_adj", "w", encoding="ascii") as score:
+            score.write("1000")
 
 
 def use_one_arena() -> None:

@@ -83,7 +83,9 @@ class Plant:
         (directory := self.path / uuid.uuid4().hex).mkdir()
         catalog = TableCatalog(lambda: SimpleNamespace(home=self.path), print, directory, Scan(period, None))
         reader = SimpleNamespace(spec=None)
-        return numbers_in(catalog._topic(self.client, self.topic, reader, directory, archive=snapshot), period)
+        return numbers_in(
+            catalog._topic(self.client, self.topic, reader, catalog.scan, directory, archive=snapshot), period
+        )
 
     def charted(self, period=ALL_TIME, snapshot=None):
         scanner = TopicScanner(Selection(fields=("value.n",)), UTC, Redactor({}), self.chart_cache)

@@ -91,7 +91,7 @@ def query(history, sql):
     class Archive(TableCatalog):
         def files(self, schema, name):
             (directory := self.scratch / str(random.random())).mkdir()
-            return list(self._archive(SimpleNamespace(warning=""), history.snapshot(), directory).values())
+            return list(self._archive(SimpleNamespace(warning=""), history.snapshot(), Scan(), directory).values())
 
     results = []
     catalog = Archive(None, lambda *_: None, history.path.parent, Scan())

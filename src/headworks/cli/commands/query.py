@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tempfile
 import time
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
@@ -16,6 +17,9 @@ from headworks.cli.query_extra import require_query_extra
 from headworks.cli.resident.caller import run_in_resident
 from headworks.errors import Refused
 from headworks.roles import check_topic
+
+REMOTE_DEADLINE_S, REMOTE_WAIT_S = 1200.0, 60.0
+REMOTE_MEMORY_BYTES = 512 << 20  # or a quarter of the machine's, if that is more
 
 
 @declare(role="viewer", recorded=None, is_privileged=True)
@@ -44,7 +48,7 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     require_query_extra(cli, "run the query")
     run_in_resident(cli)
     from headworks.cli import query_output
-    from headworks.historian.queries import engine, scan, tables
+    from headworks.historian.queries import engine, limits, scan, tables
     from headworks.operations.platform_zone import zone_of
 
     now, period = time.time(), scan.ALL_TIME
@@ -56,9 +60,26 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
         period = range(period.start, round(zone.instant(until, now, warnings.append) * 1000))
     if not period:
         raise Refused("cannot run the query: the time range is empty", hint="set --from to a time before --until")
-    with tempfile.TemporaryDirectory(prefix="hw-query-") as scratch:
+    with tempfile.TemporaryDirectory(prefix="hw-query-") as scratch, _admitted(cli, memory) as slot:
         catalog = tables.TableCatalog(cli.client, cli.message, Path(scratch), scan.Scan(period))
         for warning in warnings:
             catalog.warn(warning)
         consume = query_output.print_csv if as_csv else partial(query_output.show, cli)
-        engine.run(sql, catalog, memory, consume, guard=check_topic if cli.is_restricted else None, zone=zone)
+        guard, bounds = (check_topic, limits.Limits(REMOTE_DEADLINE_S)) if cli.is_restricted else (None, None)
+        engine.run(sql, catalog, memory, consume, guard=guard, zone=zone, limits=bounds, on_last_row=slot.close)
+
+
+def _admitted(cli: CliContext, memory: str) -> ExitStack:
+    """Limit the process of a remote caller. Except for an administrator, wait for a slot, which the result holds."""
+    from headworks.foundation.sizes import size
+    from headworks.historian.queries import engine, limits
+    from headworks.native.machine import memory_bytes
+
+    working_bytes = engine.memory_bytes(memory)
+    if cli.is_remote:
+        limits.restrict_process(working_bytes)
+    if not cli.is_restricted:
+        return ExitStack()
+    if working_bytes > (allowed_bytes := max(REMOTE_MEMORY_BYTES, memory_bytes() // 4)):
+        raise Refused(f"cannot use --memory {memory}: only an administrator may use more than {size(allowed_bytes)}")
+    return limits.slot(cli.home, REMOTE_WAIT_S)

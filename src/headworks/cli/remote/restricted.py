@@ -26,7 +26,7 @@ class RestrictedContext(CliContext):
 
     def __init__(self, home: Path, app: str) -> None:
         super().__init__()
-        self.is_restricted = True
+        self.is_remote = self.is_restricted = True
         self._app = app
         self._secrets = KnownSecrets(home, tuple)  # the stored secrets, and all that a run has received
 

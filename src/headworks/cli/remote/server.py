@@ -117,7 +117,9 @@ def _run_command(caller: RemoteCaller, credential: str, hello: dict[str, Any]) -
 
 def _context_of(caller: RemoteCaller) -> CliContext:
     if caller.role == "admin":
-        return CliContext()
+        administrator = CliContext()
+        administrator.is_remote = True
+        return administrator
     from headworks.cli.remote.restricted import RestrictedContext
 
     assert caller.home is not None

@@ -18,6 +18,7 @@ import hashlib
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence, Set
+from contextlib import suppress
 from decimal import Decimal
 from functools import cache, partial
 from operator import itemgetter
@@ -249,6 +250,16 @@ class TopicConversion:
     def add_records(self, records: list[Record]) -> None:
         """Add one file, even if there are no records."""
         self._add(self._convert([records], used=None))
+
+    def add_columns(self, records: list[Record]) -> None:
+        """Add a file without rows, which has the columns and types that these records would add."""
+        columns = _ObservedColumns(self._inferred)
+        decoded = list[Record]()
+        for record in records:
+            with suppress(Refused):  # it is not part of the query
+                decoded.append(self._decode(record) if self._avro or self._schema else record)
+        pq.write_table(columns.table(decoded).slice(0, 0), file := pa.BufferOutputStream())
+        self._add(_Converted([file.getvalue().to_pybytes()], 0, 0, columns.inferred, frozenset()))
 
     def _times(self, chunk: Chunk) -> range:
         """Batch headers lack the oldest timestamp, so finding it unpacks the chunk."""

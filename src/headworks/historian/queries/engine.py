@@ -16,14 +16,17 @@ import duckdb
 import pyarrow as pa
 
 from headworks.errors import Error, Refused
-from headworks.historian.queries.resampled import replace_calls, request_of
+from headworks.foundation.sizes import size
+from headworks.historian.queries.limits import Limits, deadline
+from headworks.historian.queries.narrowing import narrowed
+from headworks.historian.queries.resampled import FUNCTION, replace_calls, request_of
 from headworks.historian.queries.scan import (
     ALL_TIME,
+    TableName,
     expressions,
-    narrowed,
-    needed_keys,
     select_of,
     statement_of,
+    table_name,
     unqualified,
     used_names,
 )
@@ -59,78 +62,137 @@ def run(
     *,
     guard: Guard | None = None,
     zone: PlatformZone = _UTC,
+    limits: Limits | None = None,
+    on_last_row: Callable[[], None] = lambda: None,
 ) -> None:
     """Pass the result to `consume`, which must read all rows before it prints any, because reading can still fail.
 
-    A narrowed scan can lack a column, or infer another type for it. If the statement fails, it gets a full scan.
-    Likewise, the error for an unknown name must suggest the columns that were omitted.
+    After the last row, the archives are unlocked and the deadline ends, so `consume` can wait for a slow client.
     With a `guard`, which must accept the topic or stage of each table, the statement can open no other files.
     """
     catalog.edition = zone.edition
-    requested, warnings = catalog.scan, list(catalog.warnings)
-    try:
-        with _result(sql, catalog, memory, zone, may_narrow=guard is None, guard=guard) as result:
-            consume(result)
-    except Refused as error:
-        is_narrowed = catalog.scan != requested or catalog.has_skipped_keys
-        cause = error.__cause__
-        may_lack_column = catalog.omitted and isinstance(cause, (duckdb.BinderException, duckdb.CatalogException))
-        if not (is_narrowed or may_lack_column) or not isinstance(cause, duckdb.Error):
-            raise
-        catalog.may_omit_columns = False
-        catalog.omitted.clear()
-        catalog.scan, catalog.warnings = requested, warnings
-        with _result(sql, catalog, memory, zone, may_narrow=False, guard=guard) as result:
-            consume(result)
+    with ExitStack() as running:
+        running.callback(on_last_row)
+        running.callback(catalog.close)
+        if limits:
+            running.enter_context(deadline(limits, catalog.scratch))
+
+        def attempt(*, may_narrow: bool) -> None:
+            with _session(catalog, memory, zone, limits) as database:
+                result = _result(database, sql, catalog, zone, may_narrow=may_narrow, guard=guard)
+                rows = _bounded(result.rows, limits.disk_bytes_in(catalog.scratch)) if limits else result.rows
+                consume(result._replace(rows=chain(rows, _calling(running.close))))
+
+        warnings = list(catalog.warnings)
+        try:
+            attempt(may_narrow=True)
+        except Refused as error:
+            if not _may_be_due_to_narrowing(error, catalog):
+                raise
+            catalog.may_omit_columns = False
+            catalog.omitted.clear()
+            catalog.narrowed, catalog.warnings = {}, warnings
+            attempt(may_narrow=False)
+
+
+def _may_be_due_to_narrowing(error: Refused, catalog: TableCatalog) -> bool:
+    """A narrowed scan can lack a column, or infer another type for it. If the statement fails, it gets a full scan.
+
+    Likewise, the error for an unknown name must suggest the columns that were omitted.
+    """
+    cause = error.__cause__
+    if not isinstance(cause, duckdb.Error) or isinstance(cause, duckdb.InterruptException):
+        return False
+    if catalog.omitted and isinstance(cause, (duckdb.BinderException, duckdb.CatalogException)):
+        return True
+    return catalog.has_skipped_keys or any(scan._replace(keys=()) != catalog.scan for scan in catalog.narrowed.values())
+
+
+def _calling(function: Callable[[], None]) -> Iterator[Any]:
+    """No items."""
+    function()
+    yield from ()
+
+
+def _bounded(rows: Iterator[tuple[str | None, ...]], size_max: int) -> Iterator[tuple[str | None, ...]]:
+    characters = 0
+    for row in rows:
+        characters += len(row) + sum(map(len, filter(None, row)))
+        if characters > size_max:
+            raise Error(f"cannot run the query: its result exceeds {size(size_max)}", hint="narrow the time range")
+        yield row
+
+
+def memory_bytes(memory: str) -> int:
+    """Parse a memory limit as DuckDB does."""
+    if not (match := re.fullmatch(r"([1-9]\d{0,5}(?:\.\d+)?) ?([MG])(i?B)?", memory, re.ASCII | re.IGNORECASE)):
+        raise Refused(f"cannot parse --memory {memory[:40]!r}", hint="use a size such as 512MB or 2GB")
+    base = 1024 if (match[3] or "").lower() == "ib" else 1000
+    return int(float(match[1]) * base ** (2 if match[2] in "Mm" else 3))
 
 
 @contextmanager
-def _result(
-    sql: str, catalog: TableCatalog, memory: str, zone: PlatformZone, *, may_narrow: bool, guard: Guard | None = None
-) -> Iterator[Result]:
-    if not re.fullmatch(r"[1-9]\d{0,5}(\.\d+)? ?[MG](i?B)?", memory, re.ASCII | re.IGNORECASE):
-        raise Refused(f"cannot parse --memory {memory[:40]!r}", hint="use a size such as 512MB or 2GB")
-    if re.search("[\ud800-\udfff]", sql):
-        raise Refused("cannot run the query: it is not valid UTF-8", hint="check the encoding of your terminal")
+def _session(
+    catalog: TableCatalog, memory: str, zone: PlatformZone, limits: Limits | None
+) -> Iterator[duckdb.DuckDBPyConnection]:
+    """A new database, in a transaction. Translates the errors of the block."""
+    memory_bytes(memory)
     config: dict[str, Any] = {"memory_limit": memory, "temp_directory": str(catalog.scratch / "spill")}
+    if limits:
+        config |= {"threads": 1, "max_temp_directory_size": f"{limits.disk_bytes_in(catalog.scratch)}B"}
     try:
         with closing(catalog), _connect(config | dict.fromkeys(_SETTINGS, False)) as database:
             database.execute("set enable_progress_bar = 0; set python_enable_replacements = 0")
             set_zone(database, zone)
             database.begin()
-            tree = _parse(database, sql)
-            if calls := replace_calls(database, tree):
-                sql, period = statement_of(database, tree), narrowed(database, tree, catalog.scan).period
-                catalog.resampled = {name: request_of(arguments, period) for name, arguments in calls.items()}
-            elif may_narrow:
-                catalog.scan = narrowed(database, tree, catalog.scan)
-            catalog.keys = needed_keys(database, tree) if may_narrow else ()
-            tables = dict.fromkeys(_table_names(tree, frozenset()))
-            catalog.used = used_names(tree)
-            if guard is not None:
-                for source in (source for table in tables for source in catalog.sources_of(*table)):
-                    guard(source)
-            files = {table: catalog.files(*table) for table in tables}
-            views = [_create_view(database, catalog, *table, writers) for table, writers in files.items()]
-            if guard is not None:
-                paths = [_quoted(str(path), "'") for writers in files.values() for path in chain(*writers)]
-                database.execute(f"set allowed_paths = [{', '.join(paths)}]")
-                database.execute("set enable_external_access = false; set lock_configuration = true")
-            relation = database.sql(sql)
-            _warn_of_string_order(database, catalog, tree, views)
-            if warning := zone_warning(database, tree, views, zone):
-                catalog.warn(warning)
-            types: list[str] = [column.id for column in relation.types]
-            casts = [f"{'to_json' * (kind in NESTED)}(#{index})::varchar" for index, kind in enumerate(types, 1)]
-            texts = database.execute(f"select {', '.join(casts)} from query(?)", [sql])
-            rows = chain.from_iterable(iter(lambda: texts.fetchmany(FETCH_ROWS), []))
-            yield Result(relation.columns, types, rows, catalog.warnings)
-    except (duckdb.Error, RecursionError) as error:
+            yield database
+    except (duckdb.Error, RecursionError, MemoryError) as error:
+        if isinstance(error, MemoryError) or "Out of Memory" in str(error):
+            hint = "narrow the time range" if limits else "raise --memory, or narrow the time range with --from"
+            message = f"cannot run the query: it needs more than {memory} of memory"
+            raise Error(message, hint=hint, code="out_of_memory") from error
         cause, _, detail = str(error).partition("\n")
-        if "Out of Memory" in str(error):
-            hint = "raise --memory, or narrow the time range with --from"
-            raise Error(f"cannot run the query: it needs more than {memory} of memory", hint=hint) from error
         raise Refused(f"cannot run the query: {cause}", hint=detail.strip()) from error
+
+
+def _result(
+    database: duckdb.DuckDBPyConnection,
+    sql: str,
+    catalog: TableCatalog,
+    zone: PlatformZone,
+    *,
+    may_narrow: bool,
+    guard: Guard | None,
+) -> Result:
+    if re.search("[\ud800-\udfff]", sql):
+        raise Refused("cannot run the query: it is not valid UTF-8", hint="check the encoding of your terminal")
+    tree = _parse(database, sql)
+    if calls := replace_calls(database, tree):
+        sql = statement_of(database, tree)
+    scans = narrowed(database, tree, catalog.scan)
+    for name, arguments in calls.items():
+        catalog.resampled[name] = request_of(arguments, scans.pop((FUNCTION, name), catalog.scan).period)
+    catalog.narrowed = scans if may_narrow else {}
+    tables = dict.fromkeys(_table_names(tree, frozenset()))
+    catalog.used = used_names(tree)
+    if guard is not None:
+        for source in (source for table in tables for source in catalog.sources_of(*table)):
+            guard(source)
+    files = {table: catalog.files(*table) for table in tables}
+    views = [_create_view(database, catalog, *table, writers) for table, writers in files.items()]
+    if guard is not None:
+        paths = [quoted(str(path), "'") for writers in files.values() for path in chain(*writers)]
+        database.execute(f"set allowed_paths = [{', '.join(paths)}]")
+        database.execute("set enable_external_access = false; set lock_configuration = true")
+    relation = database.sql(sql)
+    _warn_of_string_order(database, catalog, tree, views)
+    if warning := zone_warning(database, tree, views, zone):
+        catalog.warn(warning)
+    types: list[str] = [column.id for column in relation.types]
+    casts = [f"{'to_json' * (kind in NESTED)}(#{index})::varchar" for index, kind in enumerate(types, 1)]
+    texts = database.execute(f"select {', '.join(casts)} from query(?)", [sql])
+    rows = chain.from_iterable(iter(lambda: texts.fetchmany(FETCH_ROWS), []))
+    return Result(relation.columns, types, rows, catalog.warnings)
 
 
 @contextmanager
@@ -160,7 +222,7 @@ def _parse(database: duckdb.DuckDBPyConnection, sql: str) -> Any:
     return tree
 
 
-def _table_names(node: Any, ctes: frozenset[str]) -> Iterator[tuple[str, str]]:
+def _table_names(node: Any, ctes: frozenset[str]) -> Iterator[TableName]:
     """The schema and name of each table in a syntax tree, except the common table expressions in scope."""
     if isinstance(node, list):
         for child in node:
@@ -172,7 +234,7 @@ def _table_names(node: Any, ctes: frozenset[str]) -> Iterator[tuple[str, str]]:
         if "cte_name" in node:  # recursive
             ctes |= {node["cte_name"].lower()}
         if node.get("type") == "BASE_TABLE" and (node["schema_name"] or node["table_name"].lower() not in ctes):
-            yield ".".join(filter(None, (node.get("catalog_name"), node["schema_name"]))), node["table_name"]
+            yield table_name(node)
         yield from _table_names([child for key, child in node.items() if key != "cte_map"], ctes)
 
 
@@ -194,18 +256,18 @@ def _create_view(
                 catalog.warn_mixed(name, column)
             casts[column] = "::varchar" if exact is None else f"::{_sql_type(exact)}"
     selects = []
-    where = "" if (schema, name) in catalog.unfiltered else _where(catalog.scan.period)
+    where = "" if (schema, name) in catalog.unfiltered else _where(catalog.scan_of(schema, name).period)
     for paths, relation in zip(writers, relations, strict=True):
         columns = ", ".join(
-            f"{_quoted(column)}{casts.get(column.lower(), '')} as {_quoted(column)}"
+            f"{quoted(column)}{casts.get(column.lower(), '')} as {quoted(column)}"
             for column in relation.columns
             if column.casefold() not in catalog.omitted
         )
-        files = ", ".join(_quoted(str(path), "'") for path in paths)
+        files = ", ".join(quoted(str(path), "'") for path in paths)
         selects.append(f"select {columns} from read_parquet([{files}], union_by_name=1, hive_partitioning=0) {where}")
     if schema:
-        database.execute(f"create schema if not exists {_quoted(schema)}")
-    view = f"{_quoted(schema or 'main')}.{_quoted(name)}"
+        database.execute(f"create schema if not exists {quoted(schema)}")
+    view = f"{quoted(schema or 'main')}.{quoted(name)}"
     database.execute(f"create view {view} as {' union all by name '.join(selects)}")
     return view
 
@@ -250,5 +312,6 @@ def _number_in_string(database: duckdb.DuckDBPyConnection, expression: Any, view
     return ""
 
 
-def _quoted(text: str, quote: str = '"') -> str:
+def quoted(text: str, quote: str = '"') -> str:
+    """Quote an identifier, or with an apostrophe a string."""
     return quote + text.replace(quote, quote * 2) + quote

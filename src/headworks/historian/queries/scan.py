@@ -1,76 +1,46 @@
-"""Derives from a statement which records it can need: a time range and keys from WHERE, or a count from LIMIT.
-Also lists the columns that it can read.
-
-Only a SELECT from one table, without joins or subqueries, is narrowed. Anything that is not recognized is read in full.
-"""
+"""The records and columns that a statement needs, and helpers for its syntax tree. Read next: `narrowing.py`."""
 
 from __future__ import annotations
 
 import json
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from copy import deepcopy
 from typing import Any, NamedTuple
 
 import duckdb
 
 ALL_TIME = range(-(2**63), 2**63)  # in milliseconds
-KEYS_MAX = 64
-_LOWER = ("COMPARE_GREATERTHAN", "COMPARE_GREATERTHANOREQUALTO", "COMPARE_EQUAL")
-_UPPER = ("COMPARE_LESSTHAN", "COMPARE_LESSTHANOREQUALTO", "COMPARE_EQUAL")
-_UNITS = ("years", "months", "weeks", "days", "hours", "minutes", "seconds", "milliseconds", "timestamp")
+_UNITS = ("years", "months", "weeks", "days", "hours", "minutes", "seconds", "milliseconds", "timestamp", "date")
 # Their results do not change within a transaction.
-_STABLE_FUNCTIONS = {"+", "-", "*", "now", "today", "trunc", "date_trunc", *(f"to_{unit}" for unit in _UNITS)}
+_STABLE_FUNCTIONS = {
+    *("+", "-", "*", "/", "now", "today", "trunc", "date_trunc", "date_bin", "time_bucket", "timezone", "strptime"),
+    *("epoch_ms", "make_date", "make_timestamp", "make_timestamptz", *(f"to_{unit}" for unit in _UNITS)),
+}
+_STABLE_KEYWORDS = (["current_timestamp"], ["current_date"])  # which are parsed as columns
 # Others, such as `query_table` and `duckdb_columns`, can read a table that they receive as a string, or the catalog.
 _INDEPENDENT_TABLE_FUNCTIONS = re.compile(r"unnest|range|generate_series|json_each|json_tree|read_\w+", re.IGNORECASE)
 
 
+TableName = tuple[str, str]  # the schema may be empty
+
+
 class Scan(NamedTuple):
-    """The records in `period` are needed; any `rows` of them suffice, if that is set."""
+    """The records in `period` are needed. If these are set, only those with the `keys` are, or any `rows` of them."""
 
     period: range = ALL_TIME
     rows: int | None = None
+    keys: tuple[str, ...] = ()
 
 
-def narrowed(database: duckdb.DuckDBPyConnection, tree: Any, scan: Scan) -> Scan:
-    """Call this in the transaction that runs the statement, so that `now()` has the same value."""
-    if (select := _simple_select(tree)) is None:
-        return scan
-    if not select["where_clause"]:
-        return scan._replace(rows=_rows(database, select))
-    start, stop = scan.period.start, scan.period.stop
-    for is_lower, bound in _time_bounds(select["where_clause"]):
-        if (time_ms := _evaluate(database, bound, "epoch_ms(bound::timestamptz)")) is not None:
-            start, stop = (max(start, time_ms - 1), stop) if is_lower else (start, min(stop, time_ms + 2))
-    return Scan(range(start, stop)) if start < stop else scan
+def table_name(node: Any) -> TableName:
+    """The schema and name in a reference to a table."""
+    return ".".join(filter(None, (node.get("catalog_name"), node["schema_name"]))), node["table_name"]
 
 
-def _simple_select(tree: Any) -> Any:
-    select = tree["statements"][0]["node"]
-    table = select.get("from_table") or {}
-    if select["type"] != "SELECT_NODE" or table.get("type") != "BASE_TABLE" or select["cte_map"]["map"]:
-        return None
-    if select["sample"] or table["sample"] or table["column_name_alias"]:
-        return None
-    return None if any(node["class"] == "SUBQUERY" for node in expressions(select)) else select
-
-
-def needed_keys(database: duckdb.DuckDBPyConnection, tree: Any) -> tuple[str, ...]:
-    """The strings in a condition `key = …` or `key in (…)` that every matching row satisfies; else empty."""
-    select = _simple_select(tree)
-    conditions = [select["where_clause"]] if select and select["where_clause"] else []
-    for condition in conditions:
-        if condition["type"] == "CONJUNCTION_AND":
-            conditions += condition["children"]
-        elif condition["type"] in ("COMPARE_EQUAL", "COMPARE_IN"):
-            column, *values = condition.get("children") or (condition["left"], condition["right"])
-            are_literals = len(values) <= KEYS_MAX and all(value["class"] == "CONSTANT" for value in values)
-            if are_literals and _is_column(column, "key"):
-                keys = tuple(database.execute(select_of(database, value)).fetchall()[0][0] for value in values)
-                if all(type(key) is str for key in keys):
-                    return keys
-    return ()
+def may_read_any_table(tree: Any) -> bool:
+    """Whether a statement can read a table without a reference to it."""
+    return any(node.get("type") == "TABLE_FUNCTION" and _reads_unnamed_columns(node) for node in nodes(tree))
 
 
 def used_names(tree: Any) -> set[str] | None:
@@ -99,61 +69,15 @@ def _reads_unnamed_columns(node: Any) -> bool:
     return is_implicit or node.get("class") in ("STAR", "POSITIONAL_REFERENCE")
 
 
-def _rows(database: duckdb.DuckDBPyConnection, select: Any) -> int | None:
-    """LIMIT plus OFFSET, if each record becomes one row of unmodified columns."""
-    if [modifier["type"] for modifier in select["modifiers"]] != ["LIMIT_MODIFIER"]:
-        return None
-    (limit,) = select["modifiers"]
-    is_grouped = select["group_sets"] or select["aggregate_handling"] != "STANDARD_HANDLING"
-    if is_grouped or select["having"] or select["qualify"] or limit.get("limit_type", "ROW_COUNT") != "ROW_COUNT":
-        return None
-    if any(node["class"] not in ("COLUMN_REF", "STAR") for node in expressions(select["select_list"])):
-        return None
-    count = _evaluate(database, limit["limit"], "bound::bigint") if limit["limit"] else None
-    offset = _evaluate(database, limit["offset"], "bound::bigint") if limit["offset"] else 0
-    return None if count is None or offset is None else count + offset
-
-
-def _time_bounds(condition: Any) -> Iterator[tuple[bool, Any]]:
-    """The expressions that `time` is compared with in every matching row, and whether each is a lower bound."""
-    kind = condition["type"]
-    if kind == "CONJUNCTION_AND":
-        for child in condition["children"]:
-            yield from _time_bounds(child)
-    elif kind == "COMPARE_BETWEEN" and _is_time(condition["input"]):
-        yield from ((True, condition["lower"]), (False, condition["upper"]))
-    for is_lower, kinds in ((True, _LOWER), (False, _UPPER)):
-        if kind in kinds and _is_time(condition["left"]):
-            yield is_lower, condition["right"]
-        elif kind in kinds and _is_time(condition["right"]):
-            yield not is_lower, condition["left"]
-
-
-def _is_time(node: Any) -> bool:
-    return _is_column(node, "time")
-
-
-def _is_column(node: Any, column: str) -> bool:
-    return [name.lower() for name in node.get("column_names", ())] == [column]
-
-
 def is_constant(expression: Any, functions: Sequence[str] = ()) -> bool:
     """Whether an expression reads nothing, and keeps its value within a transaction. It may also call `functions`."""
     allowed = {*_STABLE_FUNCTIONS, *functions}
     return all(
-        node["class"] in ("CONSTANT", "CAST", "TYPE") or node.get("function_name") in allowed
+        node["class"] in ("CONSTANT", "CAST", "TYPE")
+        or node.get("function_name") in allowed
+        or [name.lower() for name in node.get("column_names", ())] in _STABLE_KEYWORDS
         for node in expressions(expression)
     )
-
-
-def _evaluate(database: duckdb.DuckDBPyConnection, expression: Any, conversion: str) -> int | None:
-    """The converted value of an expression; None unless it is constant."""
-    if not is_constant(expression):
-        return None
-    value: int | None = None
-    with suppress(duckdb.BinderException):
-        value = database.execute(f"select try({conversion}) from ({select_of(database, expression)})").fetchall()[0][0]
-    return value
 
 
 def select_of(database: duckdb.DuckDBPyConnection, expression: Any) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+import time
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
@@ -16,10 +17,10 @@ from headworks.connector_api.registry import ARCHIVE_KINDS
 from headworks.errors import Corrupt, NotFound
 from headworks.foundation.sizes import pluralize
 from headworks.historian.exports.request import ExportRequest
-from headworks.historian.queries import resampled
+from headworks.historian.queries import platform_tables, resampled
 from headworks.historian.queries.cache import QueryCache
 from headworks.historian.queries.conversion import TopicConversion
-from headworks.historian.queries.scan import Scan
+from headworks.historian.queries.scan import Scan, TableName
 from headworks.history.archives import ParquetArchive, archive_stages, required_archive
 from headworks.history.files.decimal_columns import restored_schema
 from headworks.history.snapshot import ArchiveSnapshot
@@ -35,11 +36,12 @@ from headworks.streams.client.interface import KafkaClient
 
 HISTORY = "history"  # the schema in which a topic includes its archive
 REPORTS = "reports"
+NEWEST_RECORDS = 2000  # that `has_stable_columns` considers
 Files = list[list[Path]]  # by writer; the columns of one writer only widen
 
 
 class TableCatalog:
-    """The tables of a platform. Their files contain at least the records of `scan`."""
+    """The tables of a platform. Their files contain at least the records of `scan`, or of their `narrowed` one."""
 
     def __init__(self, client: Callable[[], Client], report: Reporter, scratch: Path, scan: Scan) -> None:
         self._client, self._report, self.scratch, self.scan = client, report, scratch, scan
@@ -48,12 +50,12 @@ class TableCatalog:
         self.used: set[str] | None = None  # the names in the query, case-folded; None if it may use any column
         self.may_omit_columns = True
         self.omitted = set[str]()  # the unused columns that a topic has not converted, case-folded
-        self.keys: tuple[str, ...] = ()  # the only ones that the query needs, if they are known
+        self.narrowed = dict[TableName, Scan]()
+        self.has_stable_columns = False  # whether a narrowed table also has the columns of the topic's newest records
         self.has_skipped_keys = False  # in a topic, so columns may be missing
         self.edition = 1  # the `version` of platform.yaml
         self.unfiltered = set[tuple[str, str]]()  # the tables whose `time` is not that of a record or period
         self.resampled = dict[str, ExportRequest]()  # by the table that stands for a call of `resample`
-        self._requested = scan.period  # before narrowing
         self._reported = set[str]()  # a query that runs again must not repeat its warnings
         self._locks = ExitStack()
 
@@ -80,10 +82,16 @@ class TableCatalog:
         if self.used is None or column.casefold() in self.used:
             self.warn(f"column `{column}` of {table} {predicate}")
 
+    def scan_of(self, schema: str, name: str) -> Scan:
+        """The records that the query needs from a table."""
+        return self.narrowed.get((schema, name), self.scan)
+
     def sources_of(self, schema: str, name: str) -> list[str]:
         """The topics or the stage that a table reads."""
         if schema == resampled.FUNCTION and name in self.resampled:
             return [signal.topic for signal in self.resampled[name].signals]
+        if schema == platform_tables.SCHEMA:
+            return []
         return [report_named(applied_spec(self._client()), name).topic if schema == REPORTS else name]
 
     def files(self, schema: str, name: str) -> Files:
@@ -91,17 +99,21 @@ class TableCatalog:
         directory, topics = Path(tempfile.mkdtemp(dir=self.scratch)), []
         if schema == resampled.FUNCTION and name in self.resampled:
             return self._signals(name, directory)
+        if schema == platform_tables.SCHEMA:
+            return self._platform_table(name, directory)
+        scan = self.scan_of(schema, name)
         if schema not in ("", "shared", HISTORY, REPORTS, *ARCHIVE_KINDS):
             raise NotFound(f"cannot find the table {schema}.{name}", hint=f'quote a name with dots: "{schema}.{name}"')
         if schema == HISTORY:
-            return self._history(name, directory)
+            return self._history(name, scan, directory)
         if schema == REPORTS:
-            return self._cells(name, directory)
+            return self._cells(name, scan.period, directory)
         if schema not in ARCHIVE_KINDS:
             with connected(self._client(), shared=schema == "shared") as (cluster, topics_info):
                 topics = [topic for topic in cluster.topics() if not topic.startswith("__")]
                 if name in topics or name in topics_info["topics"] or schema:
-                    return [self._topic(cluster, name, TopicReader(self._client(), name, topics_info), directory)]
+                    reader = TopicReader(self._client(), name, topics_info)
+                    return [self._topic(cluster, name, reader, scan, directory)]
         platform = applied_spec(self._client())
         stages = archive_stages(platform, schema)
         if name not in stages:
@@ -109,29 +121,31 @@ class TableCatalog:
             hint += "" if stages else "; query an archive on the node of its stage"
             raise NotFound(f"cannot find the table {name}", hint=hint)
         archive = ParquetArchive(self._client().home, platform, stages[name], schema)
-        snapshot = self._locks.enter_context(archive.snapshot(self.scan.period))
-        return list(self._archive(archive, snapshot, directory).values())
+        snapshot = self._locks.enter_context(archive.snapshot(scan.period))
+        return list(self._archive(archive, snapshot, scan, directory).values())
 
-    def _history(self, name: str, directory: Path) -> Files:
+    def _history(self, name: str, scan: Scan, directory: Path) -> Files:
         client = self._client()
         archive = required_archive(client.home, applied_spec(client), name)
         with connected(client) as (cluster, topics_info):
-            snapshot = self._locks.enter_context(archive.history(self.scan.period, cluster, name))
+            snapshot = self._locks.enter_context(archive.history(scan.period, cluster, name))
             reader = TopicReader(client, name, topics_info)
-            recent = self._topic(cluster, name, reader, directory, archive=snapshot, edition=archive.edition)
-        writers = self._archive(archive, snapshot, directory)
+            recent = self._topic(cluster, name, reader, scan, directory, archive=snapshot, edition=archive.edition)
+        writers = self._archive(archive, snapshot, scan, directory)
         writers[snapshot.writer if snapshot.head.positions else HISTORY] += recent
         return list(writers.values())
 
-    def _cells(self, name: str, directory: Path) -> Files:
+    def _cells(self, name: str, period: range, directory: Path) -> Files:
         """A report's `sql` and its total can depend on every period, so the statement must not narrow their range."""
         from headworks.historian.reports.running import finished, run_report
 
         platform = applied_spec(self._client())
-        report, period = report_named(platform, name), self.scan.period
+        report = report_named(platform, name)
+        if period != self.scan.period:  # a condition may select the future, which a report's range must not
+            period = range(min(period.start, round(time.time() * 1000) - 1), period.stop)
         if report.sql or report.per == TOTAL:
             self.unfiltered.add((REPORTS, name))
-            period = self._requested
+            period = self.scan.period
         result = finished(run_report(self._client(), platform, report, period), ThrottledProgress(self._report)).result
         for warning in result.warnings:
             self.warn(f"{REPORTS}.{name}: {warning}")
@@ -146,24 +160,33 @@ class TableCatalog:
             self.warn(warning)
         return [[path]]
 
+    def _platform_table(self, name: str, directory: Path) -> Files:
+        self.unfiltered.add((platform_tables.SCHEMA, name))
+        table, warnings = platform_tables.read_table(self._client(), name, self.scan.period)
+        for warning in warnings:
+            self.warn(f"{platform_tables.SCHEMA}.{name}: {warning}")
+        pq.write_table(table, path := directory / "table.parquet")
+        return [[path]]
+
     def _topic(
         self,
         cluster: KafkaClient,
         name: str,
         reader: TopicReader,
+        scan: Scan,
         directory: Path,
         *,
         archive: ArchiveSnapshot | None = None,
         edition: int | None = None,
     ) -> list[Path]:
         """With `archive`, only the records that it lacks, converted as in the `edition` of its stage."""
-        period, rows = self.scan
+        period, rows = scan.period, scan.rows
         parts = (
             archive.topic_parts(cluster, name)
             if archive
             else [(offset_ranges(cluster, name, period.start), period, None)]
         )
-        keys = self.keys if archive else ()  # the columns of a topic depend on all of its keys
+        keys = scan.keys if archive else ()  # the columns of a topic depend on all of its keys
         self.has_skipped_keys |= bool(keys)
         with closing(QueryCache(self._client().home)) as cache:
             topic = TopicConversion(name, reader, directory, cache, self.used if self.may_omit_columns else None)
@@ -171,7 +194,9 @@ class TableCatalog:
             for _ in topic.add_parts(cluster, parts, keys):
                 if rows is not None and topic.rows >= rows:
                     break
-        if not topic.paths:  # a record outside the period provides the columns
+        if self.has_stable_columns:
+            topic.add_columns([record for _, record in newest_records(cluster, name, NEWEST_RECORDS)])
+        elif not topic.paths:  # a record outside the period provides the columns
             newest = newest_records(cluster, name, 1)
             topic.add_records([record for _, record in newest if record.timestamp_ms not in period])
         self.omitted |= topic.omitted
@@ -183,7 +208,9 @@ class TableCatalog:
             self.warn(f"{name} has {pluralize(topic.unparsed, 'record')} without a JSON object; see the column `value`")
         return topic.paths
 
-    def _archive(self, archive: ParquetArchive, snapshot: ArchiveSnapshot, directory: Path) -> dict[str, list[Path]]:
+    def _archive(
+        self, archive: ParquetArchive, snapshot: ArchiveSnapshot, scan: Scan, directory: Path
+    ) -> dict[str, list[Path]]:
         """Skipping files must not change the columns, so an empty file stands for each of their schemas.
 
         Files that store doubles as decimals are read apart from the others. Their empty file makes DuckDB convert
@@ -196,7 +223,7 @@ class TableCatalog:
         writers, schemas = defaultdict[str, list[Path]](list), set[tuple[str, int]]()
         for file in filter(snapshot.has_origin, snapshot.candidates()):
             summary, writer = snapshot.index.summary(file), file.name.writer
-            is_needed = snapshot.is_needed(file, self.keys or [""])
+            is_needed = snapshot.is_needed(file, scan.keys or [""])
             if is_needed and summary.has_decimals:
                 writer = f"{writer} with decimals {summary.schema}"
             if (writer, summary.schema) not in schemas and (summary.has_decimals or not is_needed):

@@ -5,8 +5,9 @@ Each request continues the pending work for one time slice, and searches what is
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing
 from hashlib import blake2b
 from pathlib import Path
@@ -133,6 +134,10 @@ class _TopicSignals:
         ]
         return CatalogDevice(self._topic, key, node, labels, fields)
 
+    def signals(self) -> Iterator[SignalDetails]:
+        """All signals of the catalog."""
+        return (_signal(device, field) for device in self._devices.values() for field in device.fields)
+
     def look_up(self, ref: SignalRef) -> SignalDetails | None:
         """None unless the archive has it."""
         device = self._devices.get((ref.key, ref.node if self._labels.per_node else ""))
@@ -166,11 +171,18 @@ class SignalSearch:
             else:
                 matches, total = topic.catalog.search(query.search, query.limit)
                 signals = [_signal(device, field) for device, field in matches]
-            is_cut = not topic.catalog.is_complete
-            warning = f"only {SIGNALS_MAX:,} archived signals of {name} are searched" if is_cut else topic.warning
-            parts.append(FoundSignals(signals, total, is_pending, warning))
+            parts.append(FoundSignals(signals, total, is_pending, _warning(name, topic)))
         found = replace(joined_signals(parts, query), total=sum(part.total for part in parts))
         return msgspec.structs.asdict(found)
+
+    def archived(self, warn: Callable[[str], None]) -> Iterator[SignalDetails]:
+        """All signals of the archives, however long it takes to find them."""
+        self._configure()
+        for name, topic in self._topics.items():
+            topic.advance(math.inf)
+            if warning := _warning(name, topic):
+                warn(warning)
+            yield from topic.signals()
 
     def _configure(self) -> None:
         started_at, redactor = time.monotonic(), self._secrets.redactor()
@@ -182,6 +194,11 @@ class SignalSearch:
             self._topics = {topic: _TopicSignals(self._client.home, platform, topic, redactor) for topic in topics}
             self._basis = basis
         self._configured_until = time.monotonic() + max(REUSE_S_MIN, REUSE_FACTOR * (time.monotonic() - started_at))
+
+
+def _warning(name: str, topic: _TopicSignals) -> str:
+    is_cut = not topic.catalog.is_complete
+    return f"only {SIGNALS_MAX:,} archived signals of {name} are searched" if is_cut else topic.warning
 
 
 def _signal(device: CatalogDevice, field: CatalogField) -> SignalDetails:

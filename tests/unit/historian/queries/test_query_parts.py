@@ -1,4 +1,4 @@
-"""The parts of `hw query` that need no platform: narrowing a scan, omitting columns, and the bounds of the cache."""
+"""The parts of `hw query` that need no platform: omitting columns, and the bounds of the cache."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ import pytest
 from headworks.errors import Refused
 from headworks.historian.queries import conversion, engine, tables
 from headworks.historian.queries.cache import BLOCK_BYTES, QueryCache
-from headworks.historian.queries.scan import ALL_TIME, Scan, narrowed, used_names
+from headworks.historian.queries.scan import ALL_TIME, Scan, used_names
 from headworks.history.topic_chunks import Chunk
 from headworks.home import Layout
 from headworks.operations.backup.selection import is_saved
@@ -27,61 +27,7 @@ from headworks.records.typed_records import decode_fields, decode_sparse_columns
 from headworks.streams.log.record_batch import Record
 from headworks.system.cleanup.query_cache import UNUSED_S, expire_query_cache
 
-DAY_MS = 86_400_000
 READER: Any = SimpleNamespace(spec=None)
-
-
-def scan_of(sql: str) -> Scan:
-    with duckdb.connect() as database:
-        database.execute("set TimeZone = 'UTC'; begin")
-        tree = json.loads(database.execute("select json_serialize_sql(?::varchar)", [sql]).fetchall()[0][0])
-        return narrowed(database, tree, Scan())
-
-
-@pytest.mark.parametrize(
-    ("sql", "expected"),
-    [
-        ("select a as b, * from t limit 3 offset 2", Scan(rows=5)),
-        ("from t where TIME > '1970-01-02' and a = 1 limit 3", Scan(range(DAY_MS - 1, ALL_TIME.stop))),
-        ("from t where date '1970-01-01' + interval 1 day > time", Scan(range(ALL_TIME.start, DAY_MS + 2))),
-        ("from t where time between '1970-01-02' and '1970-01-03'", Scan(range(DAY_MS - 1, 2 * DAY_MS + 2))),
-    ],
-)
-def test_query_predicates_narrow_the_scan(sql: str, expected: Scan) -> None:
-    assert scan_of(sql) == expected
-
-
-def test_a_bound_can_be_relative_to_now() -> None:
-    period = scan_of("from t where time between now() - interval '1 day' and now()").period
-    assert len(period) == DAY_MS + 3
-
-
-@pytest.mark.parametrize(
-    "sql",
-    [
-        *(f"select {columns} from t limit 3" for columns in ("count(*)", "distinct a", "sum(a) over ()", "unnest(a)")),
-        *(f"select a from t {clause} limit 3" for clause in ("where a", "order by a", "group by a", "group by all")),
-        "select * replace (max(a) over () as a) from t limit 3",
-        "from t limit 3%",
-        "from t limit null",
-        "from t offset 3",
-        "from t using sample 5 limit 3",
-        "from t, u limit 3",
-        "with t as (select max(a) from u) from t limit 3",
-        "from t union from u limit 3",
-        "from t where time > '2020-01-01' or a",
-        "from t where not time > '2020-01-01'",
-        "from t where time not between '2020-01-01' and '2020-01-02'",
-        "from t where time > a",
-        "from t where a.time > '2020-01-01'",
-        "from t where time > 'soon'",
-        "from t where time > to_timestamp(random())",
-        "from t as u(time) where time > '2020-01-01'",
-        "select (select count(*) from t) from t where time > '2020-01-01'",
-    ],
-)
-def test_statements_without_usable_bounds_scan_everything(sql: str) -> None:
-    assert scan_of(sql) == Scan()
 
 
 @pytest.fixture
@@ -268,7 +214,7 @@ def test_queries_with_omitted_columns_have_complete_results(home: Path, monkeypa
 
     class OneTopic(tables.TableCatalog):
         def files(self, schema: str, name: str) -> tables.Files:
-            return [self._topic(None, name, READER, Path(tempfile.mkdtemp(dir=home)))]
+            return [self._topic(None, name, READER, Scan(), Path(tempfile.mkdtemp(dir=home)))]
 
     def query(sql: str) -> tuple[list[Any], set[str]]:
         printed.clear()
