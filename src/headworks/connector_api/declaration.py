@@ -103,6 +103,7 @@ class Connector(NamedTuple):
     tags: TagsFormat | None = None  # if its `fields` can come from a list
     preview: str = ""  # `module:function` that replaces `Previewable.newest`; see `stage.interface.Preview`
     discover: str = ""  # `module:function` for `hw init --from`, which otherwise needs `tags`; see `discovery.py`
+    suggested_every: str = ""  # the polling interval that `hw init --from` writes
     complete_address: Callable[[str], str] = str  # adds what the URL of `hw init --from` may omit
     recompute: str = ""  # `module:function` that returns the `RangeTarget` of a route; see `stage/recompute/`
     recompute_refusal: str = "messages are not sent again"  # the reason why there is no `recompute`

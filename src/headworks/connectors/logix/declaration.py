@@ -63,6 +63,7 @@ SOURCES = (
     _SOURCE._replace(
         options={**_SOURCE.options, "timeout": RESPONSE_TIMEOUT},
         tags=TAGS,
+        suggested_every="1s",
         discover="headworks.connectors.logix.runtime.discovery:discover",
     ),
 )

@@ -146,6 +146,7 @@ SOURCE = polled_source(
     more_extras=lambda address: ("serial",) if is_serial(address) else (),
     hosts=HOSTS,
     tags=TAGS,
+    suggested_every="1s",
 )
 SOURCES = (SOURCE,)
 EXTRAS = {"modbus": ("pymodbus",), "serial": ("serial",)}

@@ -43,5 +43,5 @@ S7 = BuiltinDriver(
     example_field="DB1.DBD4 REAL",
 )
 _SOURCE = S7.source("headworks.connectors.s7.runtime.driver:create_source")
-SOURCES = (_SOURCE._replace(options={**_SOURCE.options, "timeout": RESPONSE_TIMEOUT}, tags=TAGS),)
+SOURCES = (_SOURCE._replace(options={**_SOURCE.options, "timeout": RESPONSE_TIMEOUT}, tags=TAGS, suggested_every="1s"),)
 EXTRAS = {"s7": ("snap7",)}

@@ -87,7 +87,7 @@ def tally(
         yield from Scan(report, history.days.numbers, summaries, ledger).run()
         expired_keys = _expired_keys(filter(ledger.was_steady, timelines.keys), history, summaries)
         groups = ledger.finish(expired_keys)
-        warnings = list(_missing_fields(report, readings, history.days))
+        warnings = list(_missing_fields(report, readings, history.days, summaries))
         if expired_keys:
             count = pluralize(len(expired_keys), "device")
             warnings.append(f"the last readings of {count}, such as {expired_keys[0]}, have expired")
@@ -112,6 +112,9 @@ def _expired_keys(candidates: Iterable[str], history: History, summaries: Summar
     return sorted(keys)
 
 
-def _missing_fields(report: ReportSpec, readings: Readings, days: StoredDays) -> Iterator[str]:
+def _missing_fields(report: ReportSpec, readings: Readings, days: StoredDays, summaries: Summaries) -> Iterator[str]:
     for name in sorted(readings.fields - days.fields) if days.numbers else ():
-        yield f"no reading of {report.topic} has the field `{name}`"
+        keys = sorted(map(record_key, summaries.keys(days.numbers[-1]))) if "value" in days.fields else []
+        key = next((key for key in keys if name in key.lower().split(".")), "")
+        remedy = f"; to read the key {key}, write `value` in the measure and add `key: {key}`" if key else ""
+        yield f"no reading of {report.topic} has the field `{name}`{remedy}"

@@ -32,10 +32,11 @@ from headworks.model.access.secrets import next_version
 from headworks.native.private_directories import make_private_directory
 from headworks.operations.extra_packages import install_extras
 from headworks.operations.first_chart.device_url import DeviceUrl, parse_url, without_passwords
-from headworks.operations.first_chart.panels import FirstReading, choose_charts
+from headworks.operations.first_chart.panels import FirstReading, choose_charts, choose_example
 from headworks.operations.first_chart.platform_text import ARCHIVE, StageDraft, platform_text
 from headworks.operations.first_chart.tag_lists import discovered_list, given_list, plain_text
 from headworks.operations.listener import Reporter
+from headworks.operations.local_zone import local_zone
 from headworks.operations.platform_start import home_mode
 from headworks.operations.topics.source_sample import sample_source
 from headworks.operations.working_copy import WorkingCopy
@@ -78,7 +79,7 @@ def draft_platform(report: Reporter, order: InitOrder) -> Draft:
     _require_extras(report, url, order.home)
     draft = Draft()
     if order.tags:
-        source = without_passwords(url.text, draft.secrets, SecretFiles(order.home).names())
+        source = without_passwords(_with_interval(url.text, url), draft.secrets, SecretFiles(order.home).names())
         stages = [StageDraft("device", source, tags=given_list(order.tags, order.directory))]
         messages = dict[str, Sequence[Record]]()
     else:
@@ -122,6 +123,13 @@ def _require_extras(report: Reporter, url: DeviceUrl, home: Path) -> None:
         raise Refused(message, hint=installer.install_command(",".join(missing)), code="missing_package")
 
 
+def _with_interval(source: str, url: DeviceUrl) -> str:
+    every = url.connector.suggested_every
+    if not every or "every" in parse_address(source).options:
+        return source
+    return f"{source}{'&' if '?' in source else '?'}every={every}"
+
+
 def _discovered_stages(
     draft: Draft, url: DeviceUrl, devices: Sequence[FoundDevice], home: Path
 ) -> tuple[list[StageDraft], dict[str, Sequence[Record]]]:
@@ -132,7 +140,7 @@ def _discovered_stages(
     types = dict[str, str]()
     for device in devices:
         name = free_name(plain_name(device.name).lower()[:STAGE_NAME_CHARS_MAX] or "device", names)
-        text = device.source or url.text
+        text = _with_interval(device.source or url.text, url)
         stage = StageDraft(name, "", device.description)
         if device.messages:
             if device.needs_fields:
@@ -190,7 +198,7 @@ def _try_out(
     draft.warnings += [error.message for error in failures]
     if not (charts := choose_charts(draft.readings)):
         draft.warnings.append("no reading is a number, so there is no dashboard; the console shows them under Devices")
-    text = platform_text(platform, stages, charts)
+    text = platform_text(platform, stages, charts, zone=local_zone(), example=choose_example(draft.readings))
     loaded = _load(text, directory, home)
     draft.warnings += ["; ".join(filter(None, (warning.message, warning.hint))) for warning in loaded.warnings]
     draft.extras = sorted(platform_extras(loaded.spec))

@@ -1,4 +1,4 @@
-"""Chooses the charts of a first dashboard from the first readings. Pure."""
+"""Chooses the charts of a first dashboard, and the signal of a first rule, from the first readings. Pure."""
 
 from __future__ import annotations
 
@@ -40,6 +40,13 @@ def choose_charts(readings: Sequence[FirstReading]) -> list[Chart]:
         turns = zip_longest(*(_charts(own, is_alone=len(by_stage) == 1) for own in by_stage.values()))
         charts += [chart for turn in turns for chart in turn if chart]
     return list(dict.fromkeys(charts))[:CHARTS_MAX]
+
+
+def choose_example(readings: Sequence[FirstReading]) -> FirstReading | None:
+    """A measurement suits a limit and a mean better than a counter, a state or a switch."""
+    numbers = [reading for reading in readings if type(reading.value) in (int, float) and abs(reading.value) < 1e15]
+    switches = [reading for reading in readings if type(reading.value) is bool]
+    return min(numbers, key=lambda reading: type(reading.value) is int, default=next(iter(switches), None))
 
 
 def _charts(readings: Sequence[FirstReading], *, is_alone: bool) -> Iterator[Chart]:

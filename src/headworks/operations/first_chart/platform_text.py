@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import math
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -10,15 +11,21 @@ from typing import NamedTuple
 import yaml
 
 from headworks.config.reading.variables import escape
-from headworks.operations.first_chart.panels import Chart
+from headworks.operations.first_chart.panels import Chart, FirstReading
 from headworks.operations.first_chart.tag_lists import TagList, plain_text
 from headworks.stage.transforms.field_proposal import ProposedFields
 
 ARCHIVE = "archive"
 COMMENT_COLUMN = 28
+UNIT_CHARS_MAX = 16
 TEXT_CHARS_MAX = 80  # of a comment or a title
 _PLAIN = re.compile(r"[A-Za-z][\w.-]*( [\w.-]+)*", re.ASCII)
 _KEYWORDS = ("y", "n", "yes", "no", "on", "off", "true", "false", "null")
+_SQL_KEYWORDS = (  # that a device might use as a name
+    *("all", "and", "any", "array", "as", "at", "by", "case", "check", "column", "default", "desc", "end", "false"),
+    *("from", "full", "group", "in", "index", "is", "left", "limit", "not", "null", "offset", "on", "or", "order"),
+    *("primary", "right", "select", "set", "table", "to", "true", "update", "values", "window"),
+)
 _HEAD = """\
 # yaml-language-server: $schema=platform.schema.json
 # Start this platform with `hw up`, which prints the link to its dashboard.
@@ -27,6 +34,7 @@ _HEAD = """\
 
 version: 2                  # file format version
 platform: {name}
+{zone}
 shared_topics: []           # topics that other users of this machine may read and write
 
 topics:
@@ -49,6 +57,20 @@ dashboards:
     period: 15m
     panels:                 # up to 24; `value` shows the latest reading, and `trend` a chart
 """
+_EXAMPLES = """
+# For an alarm, uncomment this rule and set its limit. `hw explain alerts` describes mail and webhooks.
+# alerts:
+#   rules:
+#     high: {{topic: readings{key}, when: {condition}, for: 10s}}
+
+# For a table of daily values, uncomment this report and run `hw report daily`. A counter needs the measure `increase`.
+# reports:
+#   daily:
+#     topic: readings
+#     per: day
+#     measures:
+#       {measure}{key}}}
+"""
 
 
 class StageDraft(NamedTuple):
@@ -61,16 +83,42 @@ class StageDraft(NamedTuple):
     fields: ProposedFields | None = None
 
 
-def platform_text(name: str, stages: Sequence[StageDraft], charts: Sequence[Chart]) -> str:
-    """Without charts, there is no dashboard."""
-    text = _HEAD.format(name=_scalar(name))
+def platform_text(
+    name: str,
+    stages: Sequence[StageDraft],
+    charts: Sequence[Chart],
+    *,
+    zone: str = "UTC",
+    example: FirstReading | None = None,
+) -> str:
+    """Without charts, there is no dashboard. `example` is the signal of a rule and a report in comments."""
+    zone_line = _commented(f"zone: {zone}", "for days, shifts and schedules; taken from this machine")
+    text = _HEAD.format(name=_scalar(name), zone=zone_line)
     for stage in stages:
         text += "".join(f"{line}\n" for line in _stage_lines(stage)) + "\n"
     text += _ARCHIVE
     if charts:
         panels = (_panel(kind, chart) for kind in ("value", "trend") for chart in charts)
         text += _DASHBOARD + "".join(f"      - {panel}\n" for panel in panels)
-    return text
+    return text + (_examples(example) if example else "")
+
+
+def _examples(reading: FirstReading) -> str:
+    """The limit is somewhat above the current value."""
+    column = _column(reading.field)
+    if isinstance(reading.value, bool):
+        condition, measure = f"{column} = true", f"hours: {{time_in: {_literal(f'{column} = true')}"
+    else:
+        limit = float(f"{reading.value + max(1, abs(reading.value) / 5):.2g}")
+        condition, measure = f"{column} > {limit:.15g}", f"mean: {{mean: {_literal(column)}"
+        measure += f", unit: {_literal(plain_text(reading.unit, UNIT_CHARS_MAX))}" if reading.unit else ""
+    key = f", key: {_literal(glob.escape(reading.device))}" if reading.device else ""
+    return _EXAMPLES.format(key=key, condition=_literal(condition), measure=measure)
+
+
+def _column(field: str) -> str:
+    is_plain = re.fullmatch(r"[A-Za-z_]\w*", field, re.ASCII) and field.lower() not in _SQL_KEYWORDS
+    return field if is_plain else '"' + field.replace('"', '""') + '"'
 
 
 def _stage_lines(stage: StageDraft) -> Iterator[str]:
@@ -111,4 +159,6 @@ def _literal(text: str) -> str:
 def _scalar(text: str) -> str:
     if _PLAIN.fullmatch(text) and text.lower() not in _KEYWORDS:
         return text
+    if '"' in text and text.isprintable():
+        return "'" + text.replace("'", "''") + "'"
     return str(yaml.safe_dump(text, default_style='"', width=math.inf, allow_unicode=True)).rstrip("\n")

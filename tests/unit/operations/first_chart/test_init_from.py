@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import csv
+import json
 import random
+import re
 from pathlib import Path
 
 import pytest
 
 from headworks import extras
-from headworks.config import load
+from headworks.config import ConfigError, load
 from headworks.connector_api.discovery import FoundPoint
 from headworks.connector_api.lists.device_lists import unpack
 from headworks.connector_api.registry import parse_address
@@ -22,6 +24,7 @@ from headworks.operations.first_chart.drafting import InitOrder, draft_platform
 from headworks.operations.first_chart.panels import Chart, FirstReading, choose_charts
 from headworks.operations.first_chart.platform_text import StageDraft, platform_text
 from headworks.operations.first_chart.tag_lists import discovered_list, given_list
+from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.streams.log.record_batch import Record
 
 ODD = [
@@ -141,3 +144,29 @@ def test_a_name_without_latin_letters_is_kept_as_the_description() -> None:
     tags, _ = discovered_list("plc", [FoundPoint("温度", {"address": "Temp", "type": "REAL"})], parsed, connector)
     (row,) = csv.DictReader(tags.content.decode("utf-8-sig").splitlines())
     assert (row["name"], row["description"]) == ("value", "温度")
+
+
+@pytest.mark.parametrize("value", [-21.5, True])
+def test_the_commented_rule_and_report_are_valid(tmp_path: Path, value: float) -> None:
+    for key, field in [
+        ("Filler.Celsius", "value"),
+        ("", "order"),
+        *((text, text) for text in ODD if text.isprintable()),
+    ]:
+        example = FirstReading("plc", key, field.replace(".", "").strip() or "level", value, key)
+        text = platform_text("plant", [StageDraft("plc", "mqtt://hub/#")], (), zone="Europe/Berlin", example=example)
+        (tmp_path / "platform.yaml").write_text(re.sub(r"(?m)^# (?=alerts:|reports:| )", "", text))
+        spec = load(tmp_path).spec
+        assert spec.zone == "Europe/Berlin" and spec.reports[0].name == "daily"
+        rule = AlertRule(spec.units["main/alert-high"].stage.rule, "readings")
+        normal, high = (False, True) if value is True else (value, value + 10)
+        records = [Record(key.encode(), json.dumps({example.field: level}).encode()) for level in (normal, high)]
+        assert [rule._sql.evaluate(record)[1].violates for record in records] == [0, 1]
+
+
+def test_a_key_that_is_used_as_a_field_gets_the_form_that_works(tmp_path: Path) -> None:
+    rules = "alerts: {rules: {hot: {topic: readings, when: Line1.Filler.Celsius > 90}}}"
+    (tmp_path / "platform.yaml").write_text(f"platform: plant\ntopics: {{readings: {{}}}}\n{rules}")
+    with pytest.raises(ConfigError) as refusal:
+        load(tmp_path)
+    assert "write `key: Line1.Filler.Celsius` and `value > 90`" in refusal.value.errors[0].hint
