@@ -56,6 +56,7 @@ class Alarms(TypedDict):
     undecided: list[int]
     is_starting: bool
     expressions_digest: str
+    is_off_hours: bool
 
 class AlertCounts(TypedDict):
     total: int

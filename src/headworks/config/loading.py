@@ -353,6 +353,7 @@ class Loading:
         zone = time_zone(declared, settings.zone, "zone")
         inherited = self.calendars.get(MAIN, NamedCalendars())
         self.calendars[app.name] = build_calendars(declared, settings.calendars, settings.blackouts, inherited)
+        dated = msgspec.structs.replace(declared, zone=zone, calendars=self.calendars[app.name])
         if isinstance(settings, Platform):
             if settings.platform is None and "platform" not in invalid:
                 self.report.add(app.tree.location, "the platform has no name", "add a line such as `platform: plant-7`")
@@ -365,7 +366,6 @@ class Loading:
             _note_literal_passwords(_mapping(rest.get("backup")).only(["to"]), self.report)
             self.outbound = build_outbound(declared, settings.outbound, self.checks)
             self.console = build_console(declared, settings.console)
-            dated = msgspec.structs.replace(declared, zone=zone, calendars=self.calendars[app.name])
             self.shifts = build_timetable(dated, ("shifts",), settings.shifts)
             self.reports = build_reports(dated, settings.reports)
             self.dashboards = build_dashboards(declared, settings.dashboards, self.reports)
@@ -374,7 +374,7 @@ class Loading:
             self.values = build_values(declared, self.binder.engine(declared, "values", settings.engines.values))
             self.broker = build_broker(declared, settings.broker, self.streams, self.checks)
             check_shared_topics(declared, settings.shared_topics)
-        self.rule_stages = list(stages_of_rules(declared, settings.alerts.rules))
+        self.rule_stages = list(stages_of_rules(dated, settings.alerts.rules))
         self.volumes += build_volumes(declared, settings.volumes)
         external = not self.streams.startswith("embedded")
         for topic in build_topics(declared, settings.topics, self.topics, self.checks.home, external=external):

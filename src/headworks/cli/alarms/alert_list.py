@@ -29,7 +29,7 @@ RANKED_MAX = 10
 ENDED_MAX = 20
 CURRENT_S = 10.0  # an older value is shown with its age
 PRUNED = "some episodes of this period are no longer stored"
-STATES = {"recovering": "back to normal", "stale": "last known state: its rule or node is not reporting"}
+STATES = {"recovering": "no longer active", "stale": "last known state: its rule or node is not reporting"}
 
 
 def view(response: Alerts, display: Display) -> list[str]:

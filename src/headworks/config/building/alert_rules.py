@@ -13,6 +13,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from headworks.config.building.declared import Declared
+from headworks.config.building.timetables import build_windows
 from headworks.config.node_values import embed_in_sql, is_node_variable, references
 from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.variables import VariableError, describe, expand
@@ -55,6 +56,7 @@ def stages_of_rules(file: Declared, rules: Mapping[str, AlertRule]) -> Iterator[
             full_name, when, until, settings.for_, settings.silent_for or 0.0,
             settings.key, settings.by, settings.forget_after, severity=settings.severity, message=settings.message,
             labels=tuple(settings.labels), has_variables=has_variables,
+            calendar=build_windows(file, (*path, "calendar"), settings.calendar),
         )  # fmt: skip
         if problem := next(_problems(settings.model_copy(update=samples)), None):
             key, message, hint = problem
@@ -129,9 +131,27 @@ def _expression_problems(rule: AlertRule) -> Iterator[tuple[str, str, str]]:
             yield key, f"invalid SQL expression: {latest.problem}", ""
         queries = (f"select 1 from records where {expression}", RuleSpec("", when=expression).sql)
         for problem in filter(None, map(query_problem, queries)) if expression else ():
-            yield key, f"invalid SQL expression: {problem[0]}", "use the fields of one record, as in `celsius > 90`"
+            yield key, *_sql_problem(expression, problem[0])
     if "late" in rule.model_fields_set and not (latest.calls and rule.late):
         yield "late", "`late` requires `latest` in `when` or `until`, and must be positive", "remove it"
+
+
+def _sql_problem(expression: str, error: str) -> tuple[str, str]:
+    """A name with dots, such as `Filler.Celsius`, is more often the key of a variable than a nested field."""
+    unknown = re.match(r"no such column: (\w+(?:\.\w+)+)", error)
+    if not unknown or unknown[1].partition(".")[0].lower() in ("previous", "last_output"):
+        return f"invalid SQL expression: {error}", "use the fields of one record, as in `celsius > 90`"
+    name = unknown[1]
+    device, _, field = name.rpartition(".")
+    hint = f"if {name} is a key, as for OPC UA, write `key: {name}` and `{expression.replace(name, 'value')}`"
+    hint += f"\nif {device} is the key, write `key: {device}` and `{expression.replace(name, field)}`"
+    hint += f"\nif {field} is a nested field, write `{expression.replace(name, _nested(name))}`"
+    return f"invalid SQL expression: no such column: {name}", hint
+
+
+def _nested(name: str) -> str:
+    root, *steps = name.split(".")
+    return " ->> ".join([root, *(f"'{step}'" for step in steps)])
 
 
 def per_key_trigger(task: Declared) -> Data:

@@ -8,11 +8,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import date
 from operator import or_
 
-from headworks.config.building.calendars import refuse_text
+from headworks.config.building.calendars import is_over, refuse_text
 from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.schema.reports import ANY, WeeklyHours
 from headworks.model.history.reports import DAY_MINUTES, HOURS_MAX, OTHER, PRICES_MAX, SHIFTS_MAX, PriceSpec, ShiftSpec
-from headworks.schedules.calendar import EVERY_DAY, NO_DAY, Calendar, combined
+from headworks.schedules.calendar import EVERY_DAY, NO_DAY, Calendar, Window, combined
 
 _TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])")
 
@@ -45,6 +45,24 @@ def build_timetable(
     if windows and not fillers:
         fillers = [ShiftSpec(OTHER, 0, DAY_MINUTES)]
     return (*windows, *fillers)
+
+
+def build_windows(declared: Declared, path: KeyPath, entries: Sequence[WeeklyHours]) -> tuple[Window, ...]:
+    """The hours of a rule's `calendar`."""
+    if len(entries) > HOURS_MAX:
+        declared.refuse(path, f"the calendar has too many entries (the limit is {HOURS_MAX})", key=True)
+    windows = list[Window]()
+    for index, hours in enumerate(entries[:HOURS_MAX]):
+        at = (*path, index) if entries[1:] else path
+        if (spec := _entry(declared, at, "calendar", hours)) is None:
+            continue
+        if not spec.length_minutes:
+            declared.refuse(at, "`calendar` needs `start` and `stop`", 'add a time such as `stop: "18:00"`')
+        elif is_over(spec.days):
+            declared.warn(at, "these hours have no future day, so the rule raises no alarm in them", "add more dates")
+        stop_minute = (spec.minute + spec.length_minutes) % DAY_MINUTES
+        windows.append(Window(spec.days, (60 * spec.minute,), (60 * stop_minute,), zone=declared.zone))
+    return tuple(windows)
 
 
 def _entry(declared: Declared, path: KeyPath, name: str, hours: WeeklyHours) -> ShiftSpec | None:

@@ -2,19 +2,32 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
-from pydantic import Field
+from pydantic import BeforeValidator, Field
 
 from headworks.config.schema.field_types import Constant, Duration, Text
 from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.placement import Nodes
+from headworks.config.schema.reports import WeeklyHours
 from headworks.config.schema.section import Section, one_or_many
 from headworks.model.alarms.alerts import Severity
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.specs import AlertRoute, AlertSettings
 from headworks.model.stage.specs import StageSpec
+
+
+def _as_hours(value: Any) -> Any:
+    """A string such as `Mo-Fr` is short for whole days."""
+    items = value if isinstance(value, list) else [value]
+    return [{"days": item} if isinstance(item, str) else item for item in items]
+
+
+RuleCalendar = Annotated[
+    list[WeeklyHours],
+    BeforeValidator(_as_hours, json_schema_input_type=Constant | WeeklyHours | list[Constant | WeeklyHours]),
+]
 
 
 class AlertRule(Section):
@@ -44,6 +57,9 @@ class AlertRule(Section):
     )
     message: Annotated[Constant, StoredIn(RuleSpec, "message")] = Field(
         default="", description="The text of the alert, with the record's fields: `{key} is at {celsius:.1f} °C`."
+    )
+    calendar: Annotated[RuleCalendar, StoredIn(RuleSpec, "calendar")] = Field(
+        default=[], description="The hours in which the rule raises alarms, in the file's `zone`. Default: always."
     )
     late: Annotated[Duration, Added("0.5.0")] = Field(
         default=0.0, description="How long `latest` waits for the readings of other keys, by default `5s`."

@@ -18,7 +18,7 @@ ANY = ""  # the date or band of a price that has none
 
 
 class WeeklyHours(Section):
-    """The hours of a shift or band. `"06:00"` is short for `start` alone, which lasts until the next such entry."""
+    """The hours of a shift, band or rule. For a shift, `"06:00"` is a `start` that lasts until the next such entry."""
 
     days: Annotated[Texts, StoredIn(ShiftSpec, "days")] = Field(
         default=[], description="Weekdays, dates or calendars on which it begins. Default: every day."

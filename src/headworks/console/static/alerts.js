@@ -7,7 +7,7 @@ import { age, badge, command, h, measured, short, state, time } from "./parts.js
 
 const HEADLINE_CHARS = 80;
 const LOOKS = { critical: "trouble", warning: "warning", info: "info" };
-const STATES = { recovering: "Back to normal; the alert ends shortly.", stale: "Last known state: its rule is stopped or its node is offline." };
+const STATES = { recovering: "No longer active; the alert ends shortly.", stale: "Last known state: its rule is stopped or its node is offline." };
 const TABS = { overview: "Open", history: "History", silences: "Silences" };
 
 export const alertLink = (id) => `#/alerts/${encodeURIComponent(id)}`;

@@ -33,9 +33,9 @@ class AlertSummary(Struct):
 class AlertEpisode(AlertSummary):
     """One violation of a rule, or one occurrence of another alert. `resolved_at` is null while it lasts.
 
-    The `outcome` of a violation is `recovered`, `superseded`, `retired`, `rule changed` or `unknown`, and that of
-    another alert `resolved`. `reading` is the expression that has crossed `limit`, and `peak` its worst value. `note`
-    is that of the acknowledgement.
+    The `outcome` of a violation is `recovered`, `superseded`, `retired`, `rule changed`, `off hours` or `unknown`,
+    and that of another alert `resolved`. `reading` is the expression that has crossed `limit`, and `peak` its worst
+    value. `note` is that of the acknowledgement.
     """
 
     since_at: float

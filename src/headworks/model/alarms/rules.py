@@ -16,6 +16,7 @@ from headworks.model.alarms.thresholds import fields_in, thresholds_in
 from headworks.model.compatibility import Since
 from headworks.model.stage.record_counts import RecordCounts
 from headworks.names import split_node
+from headworks.schedules.calendar import Window
 
 EVIDENCE_S = 10.0  # between a rule's reports that it is being evaluated
 ALARMS_MAX = 20  # per rule; further keys share one condition
@@ -46,6 +47,7 @@ class RuleSpec(msgspec.Struct, frozen=True):
     listed_labels: Annotated[str, Since("0.5.0", restarts=True, ignorable=False)] = ""  # `TopicLabels.packed_for`
     # `when` and `until` have `${node}` or `${label:NAME}` until the rule starts
     has_variables: Annotated[bool, Since("0.5.0", restarts=True, ignorable=False)] = False
+    calendar: Annotated[tuple[Window, ...], Since("0.6.0", restarts=True, ignorable=False)] = ()  # always, if empty
 
     @property
     def threshold(self) -> tuple[str, float | None]:
@@ -125,6 +127,7 @@ class Alarms(msgspec.Struct, frozen=True):
     undecided: tuple[int, ...] = ()  # a checksum for each limit that a key lacks
     is_starting: bool = False  # the rule has not judged the current values yet
     expressions_digest: str = ""  # with the labels that the node had when the rule started
+    is_off_hours: bool = False  # by its `calendar`
 
 
 class AlarmDetail(msgspec.Struct, frozen=True, omit_defaults=True):

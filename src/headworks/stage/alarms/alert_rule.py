@@ -23,6 +23,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import chain
+from math import inf
 
 import msgspec
 from msgspec.structs import replace
@@ -57,7 +58,7 @@ from headworks.stage.alarms.current_values import (
     with_other_shapes,
 )
 from headworks.stage.alarms.frame_subjects import SUBJECT_PREFIX, shortened, subject_of, subjects_of, timed_records
-from headworks.stage.alarms.key_filter import KeyFilter
+from headworks.stage.alarms.key_filter import KeyFilter, cleared
 from headworks.stage.alarms.key_patterns import KeyPatterns
 from headworks.stage.alarms.key_times import ENTRY as _TIMES
 from headworks.stage.alarms.key_times import KeyTimes
@@ -65,13 +66,13 @@ from headworks.stage.alarms.labelled_keys import LabelledKeys
 from headworks.stage.alarms.late_runs import GRACE_S, HeldVerdict, LateRun, is_resent
 from headworks.stage.alarms.measurements import Measurements
 from headworks.stage.alarms.other_keys import with_latest, without_latest
+from headworks.stage.alarms.rule_hours import OFF_HOURS, RuleHours, Span
 from headworks.stage.alarms.silent_keys import silent_subjects
-from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, KeySubject, Timers
+from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, UNTIMED, KeySubject, Timers
 from headworks.stage.alarms.undecided_keys import UndecidedKeys
 from headworks.stage.alarms.verdicts import (
     DECISIVE,
     IGNORED,
-    UNDECIDED,
     UNEVALUATED,
     VERDICTS,
     VIOLATING,
@@ -79,7 +80,17 @@ from headworks.stage.alarms.verdicts import (
     Evaluator,
     Verdict,
 )
-from headworks.stage.alarms.violations import UNREPORTED_PREFIX, UnreportedViolations, begun_by, event_time, with_peak
+from headworks.stage.alarms.violations import (
+    FROM_HISTORY,
+    UNCONFIRMED,
+    UNREPORTED_PREFIX,
+    UnreportedViolations,
+    begun_by,
+    event_time,
+    held_for_ms,
+    note_peak,
+    restart,
+)
 from headworks.stage.notices import Notices
 from headworks.stage.signals.background_source import first_few
 from headworks.stage.signals.device_time import AHEAD_S_MAX, arrival_ms_of
@@ -91,12 +102,7 @@ from headworks.streams.log.record_batch import Record
 LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
 PRECISION = 0.05  # times are stored after this fraction of the rule's duration, not with each record
 BATCH_RECORDS_MIN = 4  # fewer are faster one by one
-UNKNOWN_DURATION = " (duration unknown, because the messages were queued during an outage)"
-UNCONFIRMED = " (unconfirmed value, which may be outdated)"
-FROM_HISTORY = " (earlier value, received after an outage)"
 _TOPIC, _KEY = b"topic", SUBJECT_PREFIX  # the entry of the whole topic, and the prefix of the subjects
-_UNTIMED = -1  # instead of the timestamp of a clock that has been set back since; only the timer measures `for`
-
 
 _decode, _encode = msgspec.msgpack.Decoder(KeySubject).decode, msgspec.msgpack.Encoder().encode
 
@@ -112,6 +118,7 @@ class AlertRule:
         self.store = StateStore(f"rule {digest(*settings)}")
         self._definition = digest(*settings, self._expressions_digest, spec.listed_labels)
         self._judged_at: float | None = None  # during `judge_current`, whose records are older than their transitions
+        self._hours = RuleHours(spec.calendar)
         self._labelled = LabelledKeys(spec) if spec.labels else None
         self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
         self._listed_at, self._notices = dict[bytes, float](), Notices()
@@ -237,7 +244,7 @@ class AlertRule:
         excluded = with_other_shapes(batch, self._excluded_by_labels(batch))
         transitions = self._drop(subject_of(batch[number]) for number in excluded if not self._spec.by)
         decided = dict[bytes, tuple[CurrentValue, Verdict]]()
-        selected = _cleared(self._keys.select(batch, self.timers), excluded | invalidated(batch)) if batch else b""
+        selected = cleared(self._keys.select(batch, self.timers), excluded | invalidated(batch)) if batch else b""
         is_rated = batch is not current.frame
         for number, key, verdict in self._sql.evaluate_selected(batch, selected):
             if verdict != (None, None) or not self._spec.when or key not in decided:
@@ -288,7 +295,8 @@ class AlertRule:
         has_newer_record = self._times.newest_ms(key) > order_ms(record)
         verdict, _ = self._decide(KeySubject(is_firing=True), record, verdict)
         has_recovered = verdict.recovers == 1 and RETAINED not in record.headers
-        if subject.is_firing or (subject.since_at is None and (has_newer_record or has_recovered)):
+        is_over = subject.since_at is None and (has_newer_record or has_recovered)
+        if subject.is_firing or is_over or not self._hours.is_open(time.time()):
             return []
         if subject.since_at is None:
             subject.sample, subject.pending = self._onset(key, record)
@@ -314,9 +322,9 @@ class AlertRule:
         if len(records) >= BATCH_RECORDS_MIN and self._sql.takes_batches:
             batch = Frame.of(records)
             if not batch.has_markers:
-                verdicts = self._sql.evaluate_batch(batch, _cleared(self._keys.select(batch, self.timers), excluded))
+                verdicts = self._sql.evaluate_batch(batch, cleared(self._keys.select(batch, self.timers), excluded))
                 numbers = self._notable_records(verdicts, batch)
-                self._advance_healthy(verdicts, batch, numbers)
+                self._times.note_healthy(verdicts, batch, numbers, self.timers.now)
                 if ignored := verdicts.indexes(IGNORED):
                     outcomes["filtered"] = ignored
         for number in numbers:
@@ -339,7 +347,7 @@ class AlertRule:
             else:
                 outcomes.setdefault(result, []).append(number)
         if verdicts and self._measurements.has_limit_fields:
-            self._note_undecided(verdicts, records)
+            self._undecided.observe_batch(verdicts, records, self.timers.now)
         self._times.limit(self._timed_keys_max)
         self._save_timers(is_urgent=bool(transitions) or self.timers.has_matched != had_matched)
         return Result(transitions, failed, outcomes)
@@ -369,20 +377,13 @@ class AlertRule:
         verdicts = self._sql.evaluate_batch(batch, selected)
         if self._notable_records(verdicts, batch):
             return None
-        self._advance_healthy(verdicts, batch, ())
+        self._times.note_healthy(verdicts, batch, (), self.timers.now)
         self._times.limit(self._timed_keys_max)
         delivered = len(batch) - verdicts.codes.count(IGNORED)
         return RecordCounts(received=len(whole), delivered=delivered, filtered=len(whole) - delivered)
 
     def _excluded_by_labels(self, records: Sequence[Record]) -> set[int]:
-        if (labelled := self._labelled) is None:
-            return set()
-        tracked = self.store.entries
-        excluded = {
-            n for n, item in enumerate(records) if not labelled.selects(item, is_tracked=subject_of(item) in tracked)
-        }
-        labelled.count(len(records) - len(excluded), self.timers.now)
-        return excluded
+        return self._labelled.excluded(records, self.store.entries, self.timers.now) if self._labelled else set()
 
     def _drop(self, keys: Iterable[bytes]) -> list[Record]:
         """Forget the keys whose labels no longer match."""
@@ -392,13 +393,6 @@ class AlertRule:
                 self._dropped = [*self._dropped, key_text(key[1:])][-ALARMS_MAX:]
                 transitions += ended
         return transitions
-
-    def _note_undecided(self, verdicts: BatchVerdicts, records: Sequence[Record]) -> None:
-        if self._undecided.checked_at or verdicts.indexes(*UNDECIDED):
-            newest = dict(zip(verdicts.subjects.keys, range(len(records)), strict=True))
-            for key, number in newest.items():
-                if verdict := VERDICTS.get(verdicts.codes[number]):
-                    self._undecided.observe(key, records[number], verdict.violates, self.timers.now)
 
     def _notable_records(self, verdicts: BatchVerdicts, batch: Frame) -> list[int]:
         """The indexes of the selected records, except those of keys that are and stay healthy."""
@@ -412,14 +406,6 @@ class AlertRule:
         if timed := timed_records(batch, subjects, verdicts.mask(*DECISIVE)):
             notable.update(self._times.late_keys(timed))
         return [number for number in subjects.indexes_of(notable) if verdicts.codes[number] != IGNORED]
-
-    def _advance_healthy(self, verdicts: BatchVerdicts, batch: Frame, notable: Iterable[int]) -> None:
-        """Note the timestamps of the records that have a verdict and are not `notable`."""
-        is_timed = verdicts.mask(*DECISIVE)
-        for number in notable:
-            is_timed[number] = False
-        if timed := timed_records(batch, verdicts.subjects, is_timed):
-            self._times.note_all(timed, self.timers.now)
 
     def _apply(self, partition: int, record: Record) -> list[Record] | Outcome:
         """The transitions that a record causes, or the reason why it does not count."""
@@ -462,12 +448,13 @@ class AlertRule:
             return "late"
         if verdict.violates != 1 and subject is None:
             return []
-        if has_verdict and (key in self._latest or len(self._latest) < 2 * DETAILED_MAX):
-            self._latest[key] = record
         subject = subject or KeySubject(self.timers.now)
         if has_verdict or not is_late(order_ms(record), self._times.newest_ms(key)):
             subject.causes = tuple(causes)
-        return self._apply_current(key, subject, record, verdict)
+        transitions = self._apply_current(key, subject, record, verdict)
+        if has_verdict and (key in self._latest or len(self._latest) < 2 * DETAILED_MAX):
+            self._latest[key] = record
+        return transitions
 
     def _was_reported(self, key: bytes, record: Record) -> bool:
         """Whether a violating record belongs to a violation that has ended under a former name of the rule."""
@@ -517,7 +504,7 @@ class AlertRule:
         if subject is not None:
             subject.late = None
             if time_ms < subject.since_ms:
-                subject.since_ms = _UNTIMED
+                subject.since_ms = UNTIMED
         self._clocks_set_back.observe(key[1:], time_ms)
         return True
 
@@ -560,17 +547,19 @@ class AlertRule:
                 subject.raised_by = subject.causes = ()
                 subject.pending = replace(change.violation or Violation(), since_at=wall_at, peak_at=wall_at)
             transitions += self._apply_verdict(key, subject, change.verdict, held_ms, wall_at)
-        if subject.since_at is not None and now - subject.since_at >= self._spec.for_s:
+        is_due = subject.since_at is not None and now - subject.since_at >= self._spec.for_s
+        if is_due and self._hours.is_open(time.time()):
             transitions.append(self._toggle(key, subject, time.time()))
         self._clocks_set_back.add(key[1:], run.last_ms, self.timers.now - run.last_at)
         self._late_keys.observe(key[1:], is_late=False)
         self._times.set_back(key, run.last_ms)
-        subject.late, subject.since_ms = None, _UNTIMED
+        subject.late, subject.since_ms = None, UNTIMED
         self._put(key, subject)
         return transitions
 
     def _apply_current(self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict) -> list[Record]:
         now, time_ms = self.timers.now, order_ms(record)
+        transitions = self._follow_hours(key, subject, self._event_time(record), is_record=True) if self._hours else []
         if now - subject.seen_at > self._slack_s:
             subject.seen_at = now
         if verdict.violates and subject.since_at is None and not subject.is_firing:
@@ -589,23 +578,10 @@ class AlertRule:
             subject.sample, subject.pending = self._onset(key, record)
             subject.raised_by = subject.causes
             self._begin_violation(key, subject, self._event_time(record))
-        elif verdict.violates and subject.is_firing and subject.violation:
-            subject.violation = with_peak(subject.violation, record, self._measurements)
-        elif verdict.violates and subject.pending:
-            subject.pending = with_peak(subject.pending, record, self._measurements)
-            if subject.sample.endswith(UNCONFIRMED) and not self._is_unconfirmed(record):
-                subject.sample = subject.sample.removesuffix(UNCONFIRMED)
-                subject.pending = replace(subject.pending, headline=subject.pending.headline.removesuffix(UNCONFIRMED))
-        held_ms = 0 if subject.since_ms == _UNTIMED else time_ms - subject.since_ms
-        if not held_ms and subject.since_at is not None and subject.since_arrival_ms:  # the clock may be frozen
-            held_ms = (arrival_ms_of(record) or 0) - subject.since_arrival_ms
-        is_cut_short = subject.since_at is not None and verdict.violates == 0 and held_ms <= self._spec.for_s * 1000
-        if is_cut_short and held_ms + subject.queued_ms > self._spec.for_s * 1000:
-            held_ms += subject.queued_ms
-            subject.sample += UNKNOWN_DURATION
-            if subject.pending and subject.pending.headline:
-                subject.pending = replace(subject.pending, headline=subject.pending.headline + UNKNOWN_DURATION)
-        transitions = self._apply_verdict(key, subject, verdict, held_ms, self._event_time(record))
+        elif verdict.violates:
+            note_peak(subject, record, self._measurements, is_confirmed=not self._is_unconfirmed(record))
+        held_ms = held_for_ms(subject, record, verdict, self._spec.for_s)
+        transitions += self._apply_verdict(key, subject, verdict, held_ms, self._event_time(record))
         self._put(key, subject)
         return transitions
 
@@ -614,16 +590,44 @@ class AlertRule:
     ) -> list[Record]:
         """A null verdict, as for a missing field, changes nothing. `held_ms`: since the violation began, if any."""
         transitions = []
+        if verdict.violates is not None:
+            subject.is_violating = bool(verdict.violates)
         if subject.is_firing:
             if verdict.recovers == 1 and verdict.violates != 1:
                 transitions.append(self._toggle(key, subject, wall_at))
         elif verdict.violates is not None:
             held_ms += verdict.violates  # a value holds until the next one
-            if subject.since_at is not None and held_ms > self._spec.for_s * 1000:
+            is_open = self._hours.is_open(max(wall_at, subject.pending.since_at if subject.pending else 0))
+            if subject.since_at is not None and held_ms > self._spec.for_s * 1000 and is_open:
                 transitions.append(self._toggle(key, subject, wall_at))
                 return transitions + self._apply_verdict(key, subject, verdict, 0, wall_at)
             if not verdict.violates:
                 subject.since_at = subject.pending = None
+        return transitions
+
+    def _follow_hours(self, key: bytes, subject: KeySubject, until: float, *, is_record: bool) -> list[Record]:
+        """Apply the openings and closings of `calendar` since a violation began.
+
+        Before a record, the previous value has held. A timer cannot know that, because the rule may have been stopped.
+        """
+        transitions, begun = list[Record](), subject.violation if subject.is_firing else subject.pending
+        if begun is None or not (subject.is_firing or subject.since_at is not None):
+            return transitions
+        changes = list(self._hours.changes(begun.since_at, until))
+        if subject.is_firing and not changes and until > begun.raised_at and not self._hours.is_open(until):
+            changes.append(Span(until, until, is_open=False))  # the calendar was edited
+        for change in changes:
+            was_due = is_record and subject.pending and change.start - subject.pending.since_at > self._spec.for_s
+            if not change.is_open and was_due and subject.since_at is not None:
+                transitions.append(self._toggle(key, subject, change.start))
+            if subject.is_firing and not change.is_open:
+                transitions.append(self._toggle(key, subject, change.start, outcome=OFF_HOURS))
+            if self._spec.when and subject.is_violating and not subject.is_firing:
+                if (latest := self._latest.get(key)) and self._sql.evaluate(latest)[1].violates:
+                    subject.sample, begun = self._onset(key, latest)
+                restart(subject, begun, change.start, self.timers.now, is_timed=is_record)
+        if changes:
+            self._put(key, subject)
         return transitions
 
     def _onset(self, key: bytes, record: Record) -> tuple[str, Violation]:
@@ -656,18 +660,22 @@ class AlertRule:
             self._put(key, subject)
         return transitions
 
-    def check_timers(self, now: float, heard_s: float) -> list[Record]:
+    def check_timers(self, now: float, heard_s: float, wall_at: float | None = None) -> list[Record]:
         """Fire the timers that were due when `timers` had these values, and update `alarms`.
 
         All records that the topic had at that moment must have been applied.
         """
         spec, timers, transitions, listed = self._spec, self.timers, list[Record](), list[tuple[bytes, KeySubject]]()
+        wall_at = time.time() - (timers.now - now) if wall_at is None else wall_at
+        is_open = self._hours.is_open(wall_at, spec.silent_s)
         for key, stored in list(self.store.entries.items()):
             if key == _TIMES or key.startswith(UNREPORTED_PREFIX):
                 continue
             subject = timers.topic if key == _TOPIC else _decode(stored)
             if subject.late is not None:
                 transitions += self._check_late(key, subject, subject.late, now)
+            if self._hours:
+                transitions += self._follow_hours(key, subject, wall_at, is_record=False)
             age_s = (now if spec.when or key == _TOPIC else heard_s) - subject.seen_at - self._slack_s
             if key != _TOPIC and 0 < spec.forget_s <= age_s:
                 transitions += self._forget(key)
@@ -676,8 +684,9 @@ class AlertRule:
                 is_due = subject.since_at is not None and now - subject.since_at >= spec.for_s
             else:
                 is_due = age_s >= spec.silent_s and (key == _TOPIC or heard_s - timers.resumed_s >= spec.silent_s)
-            if is_due and not subject.is_firing:
+            if is_due and is_open and not subject.is_firing:
                 silent_since = self._arrived_at.get(key, time.time() - spec.silent_s)
+                silent_since = max(silent_since, wall_at - spec.silent_s) if self._hours else silent_since
                 transitions.append(self._toggle(key, subject, time.time() if spec.when else silent_since))
             if subject.fired_at:
                 if timers.now - self._listed_at.setdefault(key, timers.now) < LISTED_S_MIN or subject.is_firing:
@@ -700,6 +709,7 @@ class AlertRule:
         self.alarms = Alarms(
             [self._alarm(*pair) for pair in oldest], len(listed) - len(oldest), newest_at, dropped=self._dropped,
             is_starting=self.is_starting, expressions_digest=self._expressions_digest,
+            is_off_hours=now > -inf and not self._hours.is_open(wall_at),
         )  # fmt: skip
         return transitions
 
@@ -786,7 +796,3 @@ class AlertRule:
             text = violation.headline or text
         occurrence = Occurrence(violation.serial, violation.raised_at, self._edition > 1, violation.since_at)
         return Alarm(name, text, occurrence, violation.record_key, violation.label_candidates)
-
-
-def _cleared(mask: bytes, indexes: set[int]) -> bytes:
-    return bytes(bit and number not in indexes for number, bit in enumerate(mask)) if indexes else mask

@@ -64,3 +64,8 @@ class KeyFilter:
                 sample = key_text(record.key or b"")
                 self.warning = f"no key so far matches `{pattern}`; the topic has keys such as `{sample}`"
         return False
+
+
+def cleared(mask: bytes, indexes: set[int]) -> bytes:
+    """A selection without some of its records."""
+    return bytes(bit and number not in indexes for number, bit in enumerate(mask)) if indexes else mask

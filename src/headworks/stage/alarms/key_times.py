@@ -5,15 +5,18 @@ Read next: `key_intervals.py`, `late_runs.py`.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import compress, repeat
 from math import inf
 from operator import gt, itemgetter
 
 import msgspec
 
-from headworks.stage.alarms.frame_subjects import TimedRecords, shortened
+from headworks.records.frames import Frame
+from headworks.stage.alarms.frame_subjects import TimedRecords, shortened, timed_records
 from headworks.stage.alarms.key_intervals import GAP_MS_MIN, KeyInterval
 from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, NewestTimes
+from headworks.stage.alarms.verdicts import DECISIVE, BatchVerdicts
 from headworks.stage.transforms.state_store import StateStore
 
 ENTRY = b"times"
@@ -49,6 +52,14 @@ class KeyTimes:
             return []
         newest_ms = map(self.by_key.get, timed.short_keys, repeat(0))
         return list(compress(timed.keys, map(gt, newest_ms, timed.times_ms)))
+
+    def note_healthy(self, verdicts: BatchVerdicts, batch: Frame, notable: Iterable[int], now: float) -> None:
+        """Note the timestamps of the records that have a verdict and are not `notable`."""
+        is_timed = verdicts.mask(*DECISIVE)
+        for number in notable:
+            is_timed[number] = False
+        if timed := timed_records(batch, verdicts.subjects, is_timed):
+            self.note_all(timed, now)
 
     def note_all(self, timed: TimedRecords, now: float) -> None:
         """`note` for each record."""

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Container, Sequence
 from math import inf
 
 from headworks.connector_api.lists.device_lists import unpack
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.label_selectors import read_label
 from headworks.signals.labels import RecordSelector, field_labels
+from headworks.stage.alarms.frame_subjects import subject_of
 from headworks.streams.log.record_batch import Record
 
 UNMATCHED_S = 60.0
@@ -23,6 +25,14 @@ class LabelledKeys:
         self._labels = ", ".join(spec.labels)
         self._warn_at: float | None = None
         self.warning = ""
+
+    def excluded(self, records: Sequence[Record], tracked: Container[bytes], now: float) -> set[int]:
+        """The indexes of the records that are not selected. `tracked` has the subjects with state."""
+        indexes = {
+            n for n, item in enumerate(records) if not self.selects(item, is_tracked=subject_of(item) in tracked)
+        }
+        self.count(len(records) - len(indexes), now)
+        return indexes
 
     def count(self, selected: int, now: float) -> None:
         """Warn if records keep arriving but none has been selected, as with a misspelt label."""

@@ -12,6 +12,7 @@ from headworks.stage.alarms.key_intervals import KeyInterval
 from headworks.stage.alarms.late_runs import LateRun
 
 TIMED_KEYS_MAX = 10_000  # the most recently active keys, whose newest timestamp is stored
+UNTIMED = -1  # instead of a timestamp that cannot be compared with later ones; only the timer measures `for`
 
 
 class Subject(msgspec.Struct, array_like=True, gc=False):
@@ -35,6 +36,7 @@ class KeySubject(Subject, array_like=True, gc=False):
     pending: Violation | None = None  # the violation that waits for `for`
     violation: Violation | None = None  # the latest one that has fired
     queued_ms: int = 0  # by which the record that has `since_ms` may be late
+    is_violating: bool = True  # false while an alarm lasts only because of `until`
 
 
 class NewestTimes(Subject, array_like=True, gc=False):

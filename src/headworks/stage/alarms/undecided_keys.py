@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import heapq
 import zlib
+from collections.abc import Sequence
 
 from headworks.stage.alarms.alarm_text import key_text
 from headworks.stage.alarms.measurements import Measurements
+from headworks.stage.alarms.verdicts import UNDECIDED, VERDICTS, BatchVerdicts
 from headworks.streams.log.record_batch import Record
 
 KEYS_MAX = 20_000
@@ -43,6 +45,14 @@ class UndecidedKeys:
         if key in self.checked_at:
             return now - self.checked_at[key] >= RECHECK_S
         return self._measurements.has_limit_fields and len(self.checked_at) < KEYS_MAX
+
+    def observe_batch(self, verdicts: BatchVerdicts, records: Sequence[Record], now: float) -> None:
+        """`observe` for the newest record of each key."""
+        if self.checked_at or verdicts.indexes(*UNDECIDED):
+            newest = dict(zip(verdicts.subjects.keys, range(len(records)), strict=True))
+            for key, number in newest.items():
+                if verdict := VERDICTS.get(verdicts.codes[number]):
+                    self.observe(key, records[number], verdict.violates, now)
 
     def forget(self, key: bytes) -> None:
         """The key has a verdict, or was retired."""

@@ -21,7 +21,8 @@ from headworks.records.event_order import order_ms
 from headworks.signals.labels import label_candidates
 from headworks.stage.alarms.alarm_text import record_key_of, stored_name
 from headworks.stage.alarms.measurements import Measurement, Measurements
-from headworks.stage.alarms.subjects import Subject
+from headworks.stage.alarms.subjects import UNTIMED, KeySubject, Subject
+from headworks.stage.alarms.verdicts import Verdict
 from headworks.stage.signals.device_time import arrival_ms_of
 from headworks.stage.transforms.state_store import StateStore
 from headworks.streams.log.record_batch import Record
@@ -29,6 +30,9 @@ from headworks.streams.log.record_batch import Record
 UNREPORTED_PREFIX = b"episode:"
 LABEL_CHARS_MAX = 1000  # of the fields of a record that are kept as possible labels
 UNREPORTED_MAX = 50_000
+UNKNOWN_DURATION = " (duration unknown, because the messages were queued during an outage)"
+UNCONFIRMED = " (unconfirmed value, which may be outdated)"
+FROM_HISTORY = " (earlier value, received after an outage)"
 
 
 class _Unreported(Subject, array_like=True, gc=False):
@@ -71,8 +75,46 @@ def _candidates(record: Record) -> dict[str, str]:
     return dict(item for item, size in zip(candidates, sizes, strict=True) if size <= LABEL_CHARS_MAX)
 
 
-def with_peak(violation: Violation, record: Record, measurements: Measurements) -> Violation:
-    """The violation after a further record."""
+def note_peak(subject: KeySubject, record: Record, measurements: Measurements, *, is_confirmed: bool) -> None:
+    """Apply a further violating record."""
+    if subject.is_firing and subject.violation:
+        subject.violation = _with_peak(subject.violation, record, measurements)
+    elif subject.pending:
+        subject.pending = _with_peak(subject.pending, record, measurements)
+        if is_confirmed and subject.sample.endswith(UNCONFIRMED):
+            subject.sample = subject.sample.removesuffix(UNCONFIRMED)
+            subject.pending = replace(subject.pending, headline=subject.pending.headline.removesuffix(UNCONFIRMED))
+
+
+def held_for_ms(subject: KeySubject, record: Record, verdict: Verdict, for_s: float) -> int:
+    """For how long the violation has lasted at a record. Marks a violation whose duration is a guess.
+
+    With `for: 1m`, a violation and its recovery may arrive 5 ms apart, after a broker has queued them for 10 minutes.
+    The violation could have lasted all that time, so it counts.
+    """
+    held_ms = 0 if subject.since_ms == UNTIMED else order_ms(record) - subject.since_ms
+    if not held_ms and subject.since_at is not None and subject.since_arrival_ms:  # the clock may be frozen
+        held_ms = (arrival_ms_of(record) or 0) - subject.since_arrival_ms
+    is_cut_short = subject.since_at is not None and verdict.violates == 0 and held_ms <= for_s * 1000
+    if is_cut_short and held_ms + subject.queued_ms > for_s * 1000:
+        held_ms += subject.queued_ms
+        subject.sample += UNKNOWN_DURATION
+        if subject.pending and subject.pending.headline:
+            subject.pending = replace(subject.pending, headline=subject.pending.headline + UNKNOWN_DURATION)
+    return held_ms
+
+
+def restart(subject: KeySubject, begun: Violation, wall_at: float, now: float, *, is_timed: bool) -> None:
+    """Let a violation wait for `for` again. `is_timed`: the key's clock has reached `wall_at`."""
+    peak_at = None if begun.peak is None else wall_at
+    subject.pending = replace(begun, since_at=wall_at, peak_at=peak_at, resolved_at=None, outcome="")
+    subject.since_at = now
+    subject.since_ms = round(wall_at * 1000) if is_timed else UNTIMED
+    subject.since_arrival_ms = None
+    subject.queued_ms = 0
+
+
+def _with_peak(violation: Violation, record: Record, measurements: Measurements) -> Violation:
     if violation.peak is None or (value := measurements.value(record, violation.reading)) is None:
         return violation
     is_worse = (value - violation.peak) * violation.direction > 0

@@ -132,7 +132,7 @@ class RuleStep(TransformStep):
 
     def check_timers(self, now_ms: int) -> Processed:
         """Fire the timers that are due."""
-        transitions = self.rule.check_timers(self.rule.timers.now, self.rule.timers.heard_s)
+        transitions = self.rule.check_timers(self.rule.timers.now, self.rule.timers.heard_s, now_ms / 1000)
         self._store.commit()
         return Processed([record._replace(timestamp_ms=now_ms) for record in transitions], [])
 

@@ -135,7 +135,8 @@ def rule_resolution(state: State, targets: StageTargets, id: str, text: str) -> 
     if (alarms := _alarms(targets, unit)) is None:
         return ""
     is_dropped = len(alarms.dropped) == ALARMS_MAX if id == others_id(name) else split_alarm_id(id)[1] in alarms.dropped
-    return f"{'rule changed, state unknown' if is_dropped else 'resolved'}: {text or id}"
+    outcome = "outside the rule's hours" if alarms.is_off_hours else "resolved"
+    return f"{'rule changed, state unknown' if is_dropped else outcome}: {text or id}"
 
 
 def _rename_resolution(state: State, targets: StageTargets, id: str, successor: str) -> str:

@@ -21,6 +21,7 @@ const ENDINGS = {
   superseded: "Ended, and another violation of the rule began",
   retired: "Ended, because the device was retired",
   "rule changed": "Ended, because the rule was changed",
+  "off hours": "Ended with the hours of the rule",
   unknown: "Ended without a reported recovery",
 };
 /** @type {Record<string, string>} */
