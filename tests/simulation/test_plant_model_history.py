@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 from msgspec.structs import replace
 
-from headworks.model.history.reports import MeasureSpec
-from support.plant_model.history import Collector, cells_by_key, declares_interval, key_of, record_of
-from support.plant_model.plant import generate
+from headworks.connector_api.lists.device_lists import pack
+from headworks.model.history.reports import MeasureSpec, ReportSpec
+from support.plant_model.history import TOPIC, Collector, cells_by_key, declares_interval, key_of, record_of, result_of
+from support.plant_model.plant import epoch_ms, generate
+from support.reports import objects
 from support.sizes import seeds, size
 
 DURATION_S, HALFWAY_S, CELL_S = 1200, 780, 60
@@ -16,6 +20,13 @@ BATCH = 56  # plants in one report
 PAST_FAULTS = (722,)  # a reading just before a crash is valid only after the restart
 SEEDS = seeds(size("PLANT_SEEDS", 560, gate=168))
 INFERRED = MeasureSpec("area", "integral", "value", 0.0, time_unit_s=1.0, follows_signal=True)
+DERIVED = (
+    INFERRED,
+    replace(INFERRED, name="first", key="*/tank-1"),
+    MeasureSpec("others", "formula", "area - first", 0.0),
+    MeasureSpec("share", "formula", "first / area", 0.0),
+    MeasureSpec("before", "previous", "others", 0.0),
+)
 
 
 @pytest.mark.parametrize("first", [*SEEDS[::BATCH], *PAST_FAULTS])
@@ -41,6 +52,52 @@ def test_totals_are_true_or_marked_and_do_not_change(first):
                 assert_true_or_marked(plant, device, held_forever[key])
 
 
+def test_formulas_and_comparisons_are_true_or_marked():
+    """Each plant is a group. The range has three minutes, of which the last is running."""
+    plants = [generate(seed, DURATION_S) for seed in SEEDS[: size("PLANT_SEEDS", 168, gate=BATCH)]]
+    from_s, now_s = HALFWAY_S - 2 * CELL_S, HALFWAY_S + CELL_S // 2
+    records = [record_of(plant, item) for plant in plants for item in plant.records if item.stored_s <= now_s]
+    sources = [source for plant in plants for source in Collector(plant).run_until(now_s)]
+    by_seed = {str(plant.seed): plant for plant in plants}
+    keys = [
+        {"name": key_of(plant, item.key), "seed": seed} for seed, plant in by_seed.items() for item in plant.devices
+    ]
+    report = ReportSpec("r", "r", TOPIC, DERIVED, per="1m", by=("seed",), listed=pack(keys))
+    result, trusted = result_of(report, records, sources, from_s, now_s), Counter()
+    for table in (result.cells, result.totals):
+        for row, cell in zip(table.rows, objects(table), strict=True):
+            start_s, end_s = ((cell[name] - epoch_ms(0)) // 1000 for name in ("time", "until"))
+            for name, limits in true_limits(by_seed[cell["seed"]], start_s, end_s, now_s).items():
+                if not table.doubt_about(table.position(name))(row):
+                    assert limits[0] - 1e-6 <= cell[name] <= limits[1] + 1e-6, (name, cell)
+                    trusted[name] += 1
+    assert min(trusted[name] for name in ("others", "share", "before")) > len(plants) / 3
+
+
+def true_limits(plant, start_s, end_s, now_s):
+    """The lowest and highest correct value of each derived measure, unless a failure went unnoticed."""
+    earlier_s = 2 * start_s - end_s
+    if any(is_undetectable(plant, item, at_s) for item in plant.devices for at_s in range(earlier_s, end_s, CELL_S)):
+        return {}
+
+    def area(devices, from_s):
+        seconds = range(from_s, from_s + min(end_s, now_s) - start_s)
+        truth = sum(device.value_at(time_s) for device in devices for time_s in seconds)
+        error = sum(sampling_error(plant, device, seconds) for device in devices)
+        return max(truth - error, 1e-9), truth + error
+
+    first, others = area(plant.devices[:1], start_s), area(plant.devices[1:], start_s)
+    share = first[0] / (first[0] + others[1]), first[1] / (first[1] + others[0])
+    return {"others": others, "share": share, "before": area(plant.devices[1:], earlier_s)}
+
+
+def sampling_error(plant, device, seconds):
+    """A sampled value may be wrong from each change until it is overdue."""
+    steps = device.steps if plant.source.interval_s else ()
+    changes = ((time_s, value) for time_s, value in steps if seconds.start - OVERDUE_S < time_s < seconds.stop)
+    return sum(abs(value - device.value_at(time_s - 1)) * OVERDUE_S for time_s, value in changes)
+
+
 def seconds_of(start_s):
     return range(start_s, start_s + CELL_S)
 
@@ -63,14 +120,13 @@ def pending_s(plant, period):
 
 
 def assert_true_or_marked(plant, device, cells):
-    """A sampled value may be wrong from each change until it is overdue."""
     for start_s, cell in cells.items():
         if cell["coverage"] < 1 or cell["notes"] or is_undetectable(plant, device, start_s):
             continue
-        truth, error = sum(map(device.value_at, seconds_of(start_s))), 0.0
-        for time_s, value in device.steps if plant.source.interval_s else ():
-            if start_s - OVERDUE_S < time_s < start_s + CELL_S:
-                error += abs(value - device.value_at(time_s - 1)) * OVERDUE_S
+        truth, error = (
+            sum(map(device.value_at, seconds_of(start_s))),
+            sampling_error(plant, device, seconds_of(start_s)),
+        )
         assert cell["area"] == pytest.approx(truth, abs=error + 1e-6), (plant.seed, cell)
         is_recovered = plant.source.has_device_time and (plant.source.is_persistent or plant.source.retains)
         is_recovered |= plant.source.is_file  # its last row has its true time

@@ -42,14 +42,16 @@ class MemoryCache(dict):
         self[key] = value
 
 
-def computed(history, report, start_ms, end_ms, *, cache=None, gaps=(), now_ms=None, labels=None):
+def computed(history, report, start_ms, end_ms, *, cache=None, gaps=(), now_ms=None, labels=None, **options):
     """`history` is an `ArchivedTopic`."""
     calendar = Calendar(BERLIN, SHIFTS, report.day_starts_minute)
     starts = calendar.starts(report.per, range(start_ms, end_ms))
     snapshot = history.snapshot()
     days, loads = StoredDays(snapshot, [], ANY_TIME), list(load_sources(snapshot.journal.timings, report.topic))
     source = History(days, gaps, labels or TopicLabels(), MemoryCache() if cache is None else cache, sources=loads)
-    steps = compute(report, calendar, starts, source, now_ms=now_ms or local("2027-01-01"), scratch=history.path.parent)
+    steps = compute(
+        report, calendar, starts, source, now_ms=now_ms or local("2027-01-01"), scratch=history.path.parent, **options
+    )
     return ComputedReport(report, calendar, range(starts[0], starts[-1]), finished(steps))
 
 

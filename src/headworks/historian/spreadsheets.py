@@ -10,11 +10,11 @@ import csv
 import io
 import math
 import tempfile
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from functools import lru_cache
-from typing import Any, BinaryIO, NamedTuple
+from typing import Any, BinaryIO, Literal, NamedTuple
 
 from headworks.errors import Refused
 from headworks.extras import is_installed
@@ -25,17 +25,24 @@ BYTE_ORDER_MARK = codecs.BOM_UTF8  # Excel needs it to read a file as UTF-8
 STEP_CELLS = 20_000
 ESCAPED_TEXTS_MAX = 4096
 WIDTH_MIN, WIDTH_MAX = 12, 60  # in characters
-_INCOMPLETE = {"italic": True, "bg_color": "#FFF2CC"}
+PORTRAIT_COLUMNS_MAX = 8
+MARKED = {"italic": True, "bg_color": "#FFF2CC"}
+_ALIGNED: dict[str, dict[str, Any]] = {  # the indent leaves room for the button of a filter
+    "": {},
+    "left": {"align": "left", "indent": 1},
+    "right": {"align": "right", "indent": 2},
+}
 Cell = str | float | datetime | None  # times are local, because a spreadsheet has no zones
 
 
 class SheetColumn(NamedTuple):
-    """`width` is that of the longest value. A value is shaded if the column at the index `rated_by` is below 1."""
+    """`width` is that of the longest value. `is_marked` selects the rows in which the value is shaded."""
 
     heading: str
     number_format: str = "General"
     width: int = 0
-    rated_by: int | None = None
+    is_marked: Callable[[Any], bool] | None = None
+    align: Literal["", "left", "right"] = ""
 
 
 def plain_number(number: float) -> float | int | None:
@@ -83,29 +90,48 @@ class Workbook:
 
     def __init__(self, book: Any) -> None:
         self._book = book
+        self.add_sheet, self.add_format, self.add_chart = book.add_worksheet, book.add_format, book.add_chart
+
+    @staticmethod
+    def fit_to_page(sheet: Any, *, is_landscape: bool) -> None:
+        """Print a sheet one page wide."""
+        if is_landscape:
+            sheet.set_landscape()
+        sheet.fit_to_pages(1, 0)
+        sheet.set_footer("&L&8&A&R&8&P / &N")
 
     def add_table(
-        self, name: str, columns: Sequence[SheetColumn], rows: Iterable[Sequence[Cell]], count: int
+        self,
+        name: str,
+        columns: Sequence[SheetColumn],
+        rows: Iterable[Sequence[Cell]],
+        count: int,
+        *,
+        printed_columns: int = 0,
     ) -> Iterator[str]:
-        """Add a sheet with `count` rows below their headings."""
+        """Add a sheet with `count` rows below their headings. Its first `printed_columns` are printed one page wide."""
         book, step_rows = self._book, max(1, STEP_CELLS // len(columns))
-        sheet, bold = book.add_worksheet(name), book.add_format({"bold": True, "bottom": 1})
-        styles = []  # of each column: the usual one, that of an incomplete value, and the column that tells them apart
+        sheet = book.add_worksheet(name)
+        styles = []  # of each column: the usual one, that of a marked value, and the test that tells them apart
         for index, column in enumerate(columns):
-            style = {"num_format": column.number_format}
-            styles.append((book.add_format(style), book.add_format(style | _INCOMPLETE), column.rated_by))
+            style = {"num_format": column.number_format, "text_wrap": column.width > WIDTH_MAX} | _ALIGNED[column.align]
+            bold = book.add_format({"bold": True, "bottom": 1} | _ALIGNED[column.align])
+            styles.append((book.add_format(style), book.add_format(style | MARKED), column.is_marked))
             sheet.set_column(index, index, min(max(WIDTH_MIN, len(column.heading), column.width) + 3, WIDTH_MAX))
-            sheet.write_string(0, index, _literal(column.heading), bold)
+            sheet.write_string(0, index, literal(column.heading), bold)
+        if printed_columns:
+            self.fit_to_page(sheet, is_landscape=printed_columns > PORTRAIT_COLUMNS_MAX)
+            sheet.print_area(0, 0, count, printed_columns - 1)
+            sheet.repeat_rows(0)
         sheet.freeze_panes(1, 0)
         sheet.autofilter(0, 0, count, len(columns) - 1)
         for line, row in enumerate(rows, 1):
-            for index, (value, (usual, marked, rated_by)) in enumerate(zip(row, styles, strict=True)):
-                rating = None if rated_by is None else row[rated_by]
-                style = marked if isinstance(rating, float | int) and rating < 1 else usual
+            for index, (value, (usual, marked, is_marked)) in enumerate(zip(row, styles, strict=True)):
+                style = marked if is_marked and is_marked(row) else usual
                 if value is None or value == "":
                     sheet.write_blank(line, index, None, style)
                 elif isinstance(value, str):
-                    sheet.write_string(line, index, _literal(value))
+                    sheet.write_string(line, index, literal(value), usual)
                 elif isinstance(value, datetime):
                     sheet.write_datetime(line, index, value, style)
                 elif math.isfinite(value):
@@ -116,12 +142,14 @@ class Workbook:
     def add_facts(self, facts: Iterable[tuple[str, str]]) -> None:
         """Add the sheet that describes the others."""
         sheet, bold = self._book.add_worksheet("About"), self._book.add_format({"bold": True})
-        sheet.set_column(0, 0, WIDTH_MIN)
+        sheet.set_column(0, 0, 2 * WIDTH_MIN)
+        sheet.set_column(1, 1, 2 * WIDTH_MAX, self._book.add_format({"text_wrap": True}))
+        self.fit_to_page(sheet, is_landscape=True)
         for line, (name, text) in enumerate(facts):
-            sheet.write_string(line, 0, _literal(name), bold)
-            sheet.write_string(line, 1, _literal(text))
+            sheet.write_string(line, 0, literal(name), bold)
+            sheet.write_string(line, 1, literal(text))
 
 
-def _literal(text: str) -> str:
+def literal(text: str) -> str:
     """XlsxWriter copies a string of the form `<r>…</r>` into the sheet as markup."""
     return f"{text} " if text.startswith("<r>") else text

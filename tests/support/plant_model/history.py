@@ -165,13 +165,19 @@ class Collector:
 
 def cells_by_key(records, sources, measures, until_s, edition=2):
     """The rows of a report per minute, by key and by the start of the minute in the plant's time."""
-    report, calendar = ReportSpec("r", "r", TOPIC, tuple(measures), per="1m"), Calendar(UTC)
-    starts = calendar.starts(report.per, range(epoch_ms(0), epoch_ms(until_s)))
-    with tempfile.TemporaryDirectory() as scratch:
-        pq.write_table(Columns(pa.schema([]), edition).table(records), path := Path(scratch, "records"))
-        history = History(StoredDays(None, [path], ANY_TIME), [], TopicLabels(), None, sources=sources)
-        result = finished(compute(report, calendar, starts, history, now_ms=epoch_ms(until_s), scratch=Path(scratch)))
+    result = result_of(
+        ReportSpec("r", "r", TOPIC, tuple(measures), per="1m"), records, sources, 0, until_s, edition=edition
+    )
     cells = defaultdict(dict)
     for cell in objects(result.cells):
         cells[cell["key"]][(cell["time"] - epoch_ms(0)) // 1000] = cell
     return cells
+
+
+def result_of(report, records, sources, from_s, until_s, *, edition=2):
+    calendar = Calendar(UTC)
+    starts = calendar.starts(report.per, range(epoch_ms(from_s), epoch_ms(until_s)))
+    with tempfile.TemporaryDirectory() as scratch:
+        pq.write_table(Columns(pa.schema([]), edition).table(records), path := Path(scratch, "records"))
+        history = History(StoredDays(None, [path], ANY_TIME), [], TopicLabels(), None, sources=sources)
+        return finished(compute(report, calendar, starts, history, now_ms=epoch_ms(until_s), scratch=Path(scratch)))

@@ -72,7 +72,9 @@ def report(cli: CliContext, /, name: str | None, **choice: Any) -> None:
     lower_priority()
     request = ranges.ReportRequest(name, choice["start"], choice["until"], choice["last"], choice["per"])
     progress = ThrottledProgress(cli.message)
-    computed = running.finished(running.run_request(cli.client(), request, _scheduled_time()), progress)
+    has_summary = file_format == "xlsx" or choice["send"]
+    steps = running.run_request(cli.client(), request, _scheduled_time(), with_overviews=has_summary)
+    computed = running.finished(steps, progress)
     if file_format or choice["send"]:
         _deliver(cli, computed, file_format, choice, progress)
     elif cli.is_program:

@@ -58,9 +58,7 @@ def read_rows(
     address = _file_address(text, list_format)
     if string_column:
         address.options["string"] = f"{address.options.get('string', '')},{string_column}"
-    path = declared.path(address.place, *key)
-    content = _content(path, address.place, FILE_BYTES_MAX[address.kind])
-    declared.context.report.list_files.add(path)
+    content = list_content(declared, key, address)
 
     def read(*, is_dated: bool) -> tuple[Rows, Findings, ListDates]:
         now_ms = round(time.time() * 1000) if only_current else None
@@ -89,6 +87,14 @@ def read_rows(
         _warn_of_dates(findings)
     report(declared, key, findings.grouped())
     return None if findings.has_errors else ListRows(rows, list_dates.history)
+
+
+def list_content(declared: Declared, key: KeyPath, address: Address) -> bytes:
+    """Read the file of a list, and record that the configuration depends on it. Raises Refused."""
+    path = declared.path(address.place, *key)
+    content = _content(path, address.place, FILE_BYTES_MAX[address.kind])
+    declared.context.report.list_files.add(path)
+    return content
 
 
 def _warn_of_dates(findings: Findings) -> None:

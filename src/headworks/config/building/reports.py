@@ -11,7 +11,9 @@ from msgspec.structs import replace
 
 from headworks.config.building.alerts import destination_url
 from headworks.config.building.declared import Declared, KeyPath
+from headworks.config.building.derived_measures import build_derived, check_derived
 from headworks.config.building.list_files import Rows, read_rows
+from headworks.config.building.report_lookups import build_report_lookups
 from headworks.config.building.timetables import build_prices, build_timetable, minute_of_day
 from headworks.config.schema.reports import ReportMeasure, ReportSettings
 from headworks.connector_api.lists.device_lists import UNIT_CHARS_MAX, Row, pack
@@ -22,6 +24,7 @@ from headworks.foundation.durations import duration
 from headworks.model.history.dashboards import DECIMALS_MAX
 from headworks.model.history.reports import (
     DAY_S,
+    DERIVED_KINDS,
     EXPRESSION_CHARS_MAX,
     GROUPING_MAX,
     LISTED_KEYS_MAX,
@@ -41,6 +44,7 @@ from headworks.model.limits import NAME
 from headworks.model.stage.specs import is_topic
 
 PERIOD_S_MIN, PERIOD_S_MAX = 60, 3660 * DAY_S
+TITLE_CHARS_MAX = 80
 INTERVAL_S_MIN, INTERVAL_S_MAX = 1, 7 * DAY_S
 _TIME_UNITS_BY_LABEL = {
     **dict.fromkeys(["s", "sec", "second", "seconds"], "1s"),
@@ -57,12 +61,14 @@ _KINDS_OF_KEY = {
     "stamped": ("sum",),
     "over": ("peak",),
     "price": ("cost",),
+    "total": ("formula",),
 }
 _KEY_LIST = ListFormat(columns=("name",), required=("name",), titles={"name": "key"})
 _BASES = {  # the kinds of the measures that these can name
     "peak": ("increase", "integral", "sum"),
     "cost": ("increase", "integral", "sum", "time_in", "starts", "count"),
 }
+_CALCULATIONS = (*MEASURE_KINDS, *_BASES, *DERIVED_KINDS)
 _READING_FIELDS = (
     "kind", "expression", "key", "hold_s", "follows_signal", "resets", "rollover", "max_rate", "interval_s", "stamped",
 )  # fmt: skip
@@ -95,7 +101,7 @@ def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSp
             own[column] = _peak(declared, (*path, "measures", column), own, settings)
         elif measure.cost:
             own[column] = _cost(declared, (*path, "measures", column), own, settings, bands)
-    return ReportSpec(
+    report = ReportSpec(
         name,
         settings.title or name,
         settings.topic,
@@ -111,7 +117,11 @@ def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSp
         day_starts_minute=minute_of_day(declared, (*path, "day_starts"), settings.day_starts) or 0,
         sql=settings.sql,
         to=settings.to and destination_url(declared, settings.to, (*path, "to"), only="mail"),
+        lookups=build_report_lookups(declared, path, settings),
+        compare=settings.compare,
     )
+    check_derived(declared, path, report)
+    return report
 
 
 def check_periods(declared: Declared, path: KeyPath, per: str, period_s: float, by: Sequence[str] = ()) -> None:
@@ -150,9 +160,9 @@ def _measure(
     declared: Declared, report_path: KeyPath, name: str, settings: ReportMeasure, report: ReportSettings
 ) -> MeasureSpec:
     path = (*report_path, "measures", name)
-    kinds = [kind for kind in (*MEASURE_KINDS, *_BASES) if getattr(settings, kind).strip()]
+    kinds = [kind for kind in _CALCULATIONS if getattr(settings, kind).strip()]
     if len(kinds) != 1:
-        hint = f"use one of {', '.join((*MEASURE_KINDS, *_BASES))}, as in `{{increase: kwh}}`"
+        hint = f"use one of {', '.join(_CALCULATIONS)}, as in `{{increase: kwh}}`"
         declared.refuse(path, "a measure needs exactly one calculation", hint, key=True)
         return MeasureSpec(name, "sum", "", 0.0)
     (kind,) = kinds
@@ -168,6 +178,10 @@ def _measure(
         declared.refuse((*path, "decimals"), f"`decimals` must be between 0 and {DECIMALS_MAX}")
     if len(settings.unit) > UNIT_CHARS_MAX or not settings.unit.isprintable():
         declared.refuse((*path, "unit"), f"a unit has up to {UNIT_CHARS_MAX} printable characters")
+    if len(settings.title) > TITLE_CHARS_MAX or not settings.title.isprintable():
+        declared.refuse((*path, "title"), f"a title has up to {TITLE_CHARS_MAX} printable characters")
+    if kind in DERIVED_KINDS:
+        return build_derived(declared, path, kind, settings)
     if kind == "time_in":
         _check_time_label(declared, path, settings)
     _check_interval(declared, path, settings)
@@ -196,6 +210,9 @@ def _peak(
     name = str(path[-1])
     over_s = report.measures[name].over
     measure = _based_on(declared, path, "peak", measures, report) or measures[name]
+    if (named := measures.get(measures[name].expression.strip())) and named.is_derived:
+        hint = "name a measure that reads a counter or a rate; a formula has no values within a period"
+        declared.refuse((*path, "peak"), f"`{named.name}` cannot have a peak", hint)
     if not (over_s >= 60 and over_s % 60 == 0 and DAY_S % over_s == 0):
         declared.refuse((*path, "over"), "a peak needs minutes that divide a day", "write `over: 15m`")
     elif measure.interval_s and over_s % measure.interval_s:

@@ -20,6 +20,7 @@ from headworks.connector_api.lists.dates import FROM, UNTIL, VALID_FROM, VALID_U
 from headworks.connector_api.lists.device_lists import Row, further, unpack
 from headworks.connector_api.lists.node_lists import rows_by_name
 from headworks.foundation.durations import duration_text
+from headworks.foundation.sizes import pluralize
 from headworks.model.cluster.placement import NodeChoice
 from headworks.model.history.reports import DAY_MINUTES, ShiftSpec
 from headworks.model.scheduling.triggers import Trigger
@@ -41,7 +42,10 @@ _KEYS: dict[str, dict[str, str]] = {
         "source": "from", "targets": "to", "program": "command", "devices": "hosts", "lookups": "lookup", "rule": "",
         "dated_rows": "dates",
     },
-    "ReportSpec": {"patterns": "keys", "listed": "keys", "dated_rows": "keys", "day_starts_minute": "day_starts"},
+    "ReportSpec": {
+        "patterns": "keys", "listed": "keys", "dated_rows": "keys", "day_starts_minute": "day_starts",
+        "lookups": "lookup",
+    },
     "MeasureSpec": {"prices": "price", "peak_s": "over"},
     "StateSpec": {"size_bytes_max": "max_size"},
     "RuleSpec": {"silent_s": "silent_for", "forget_s": "forget_after"},
@@ -157,6 +161,8 @@ def _configured(field: str, value: Any) -> Any:
             value = {name: _hours([item for item in value if item.name == name]) for name in {i.name: i for i in value}}
         case "MeasureSpec.prices":
             value = {join_key(str(price.since or ""), price.band): price.amount for price in value}
+        case "ReportSpec.lookups":
+            value = {item.name: _rows_text(item.rows) for item in value}
         case "ReportSpec.listed":
             value = {row["name"]: {"listed": True, **row, "name": None} for row in unpack(value)}
         case "ReportSpec.dated_rows" | "StageSpec.dated_rows":
@@ -185,6 +191,11 @@ def _hours(entries: Sequence[ShiftSpec]) -> str | list[dict[str, Any]]:
         days = None if entry.days == EVERY_DAY else entry.days
         items.append({"days": days, "start": start, "stop": stop if entry.length_minutes else None})
     return items
+
+
+def _rows_text(packed: str) -> str:
+    """The rows of a lookup have no names by which a plan could list their changes."""
+    return f"{pluralize(len(unpack(packed)), 'row')} (sha256:{hashlib.sha256(packed.encode()).hexdigest()[:12]})"
 
 
 def _dated_row(row: Row) -> tuple[str, Row]:

@@ -78,8 +78,20 @@ class ReportMeasure(Section):
     cost: Annotated[Constant, Added("0.6.0")] = Field(
         default="", description="The name of another measure, which is multiplied by the `price` of its time."
     )
+    formula: Annotated[Constant, Added("0.6.0")] = Field(
+        default="", description="Arithmetic on the measures above it, such as `kwh / tonnes`."
+    )
+    previous: Annotated[Constant, Added("0.6.0")] = Field(
+        default="", description="The name of a measure above it, whose value in the previous period is shown."
+    )
+    previous_year: Annotated[Constant, Added("0.6.0")] = Field(
+        default="", description="Like `previous`, for the same period of the previous year."
+    )
     key: Constant = Field(default="", description="Glob pattern for the keys that have this measure. Default: all.")
     hold: Lifetime | None = Field(default=None, description="Overrides the report's `hold`.")
+    title: Annotated[Constant, StoredIn(MeasureSpec, "title")] = Field(
+        default="", description="Heading in summaries and the console. Default: from its name."
+    )
     unit: Constant = Field(default="", description="Unit of measurement of the result, such as `kWh`.")
     decimals: Integer | None = Field(
         default=None, description="Decimal places to display, up to 10. Default: by the size of the values."
@@ -101,6 +113,9 @@ class ReportMeasure(Section):
     )
     price: Annotated[_Prices, StoredIn(MeasureSpec, "prices")] = Field(
         default={}, description="Of a `cost`: a number, a number for each band, or either by the date it applies from."
+    )
+    total: Annotated[Literal["sum", "formula"] | None, StoredIn(MeasureSpec, "total")] = Field(
+        default=None, description="The total of a `formula`: the `sum` of its rows, or the `formula` of the totals."
     )
 
 
@@ -131,6 +146,12 @@ class ReportSettings(Section):
         default={}, description="Up to 12 time bands, such as those of a tariff. They are written like `shifts`."
     )
     measures: dict[str, ReportMeasure] = Field(description="Up to 20 columns, by name.")
+    compare: Annotated[Literal["previous", "previous_year", "none"], StoredIn(ReportSpec, "compare")] = Field(
+        default="previous", description="The range with which the summary of the workbook and the mail is compared."
+    )
+    lookup: Annotated[dict[str, Constant], StoredIn(ReportSpec, "lookups")] = Field(
+        default={}, description="Up to 5 further tables for `sql`, by name, such as `csv:roster.csv`."
+    )
     sql: Constant = Field(default="", description="A SELECT statement that transforms the table `cells`.")
     to: Text = Field(
         default="", description="The recipients of `hw report --send`: `smtp://HOST?to=ADDRESS`, as in `alerts.to`."

@@ -47,6 +47,16 @@ class Validity(NamedTuple):
         return range(start_ms, round(self.end.timestamp() * 1000) if self.end else ALWAYS.stop)
 
 
+def parse_moment(text: str, zone: tzinfo) -> datetime | None:
+    """A date with an optional time, as in `2026-02-01 06:00` or `1.2.2026`. None if it is invalid."""
+    if dotted := _DOTTED.fullmatch(text):
+        text = f"{dotted[3]}-{dotted[2]:0>2}-{dotted[1]:0>2}{dotted[4]}"
+    with suppress(ValueError):
+        moment = datetime.fromisoformat(text)
+        return moment if moment.tzinfo else moment.replace(tzinfo=zone)
+    return None
+
+
 def period_of(row: Row) -> range:
     """The milliseconds in which a packed row is valid."""
     return Validity(*(datetime.fromisoformat(row[name]) if row.get(name) else None for name in (FROM, UNTIL))).period
@@ -82,11 +92,8 @@ class ListDates:
     def _moment(self, name: str, text: str) -> datetime | None:
         if not text or (name == VALID_UNTIL and _NO_END.fullmatch(text)):
             return None
-        if dotted := _DOTTED.fullmatch(text):
-            text = f"{dotted[3]}-{dotted[2]:0>2}-{dotted[1]:0>2}{dotted[4]}"
-        with suppress(ValueError):
-            if (moment := datetime.fromisoformat(text)).year in YEARS:
-                return moment if moment.tzinfo else moment.replace(tzinfo=self.zone)
+        if (moment := parse_moment(text, self.zone)) and moment.year in YEARS:
+            return moment
         raise Refused(f"`{name}` is not a valid date", hint="write 2026-02-01 or 2026-02-01 06:00, or leave it empty")
 
     def apply(self, table: ListTable, list_format: ListFormat) -> None:

@@ -108,7 +108,7 @@ class ReportJobs:
         report = report_named(applied_spec(self._client), request.name)
         if not job.is_admin:
             check_topic(report.topic)
-        computed = yield from running.run_request(self._client, request)
+        computed = yield from running.run_request(self._client, request, with_overviews=job.action == "xlsx")
         return (yield from serving.response_body(computed, job.action, self._secrets.redactor()))
 
 

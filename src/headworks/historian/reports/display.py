@@ -10,14 +10,27 @@ from functools import cache
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.table import Column, Row, Table
 
-INCOMPLETE_MARK, NO_VALUE = "*", "-"
-LEGEND = f"{INCOMPLETE_MARK} incomplete: some readings are missing"
+MARK, NO_VALUE = "*", "-"
+LEGEND = f"{MARK} incomplete or guessed: see the coverage and the notes"
 DIGITS, DECIMALS_MAX = 4, 10  # of a column's largest value
 
 
 def heading(column: Column) -> str:
     """The name with the unit."""
     return f"{column.name} ({column.unit})" if column.unit else column.name
+
+
+def readable_heading(column: Column) -> str:
+    """Without a title, `run_hours` becomes `Run hours (h)`, and `kwh` becomes `kWh`."""
+    if not column.title and column.name.casefold() == column.unit.casefold():
+        return column.unit
+    words = column.name.replace("_", " ").strip()
+    return heading(column._replace(name=column.title or words[:1].upper() + words[1:]))
+
+
+def percent_text(share: float) -> str:
+    """Rounded down, so that an incomplete value never has 100 %."""
+    return f"{math.floor(round(share * 1000, 6)) / 10:g} %"
 
 
 def decimals_of(table: Table, index: int) -> int:
@@ -46,14 +59,14 @@ def range_text(span: range, calendar: Calendar) -> str:
 
 
 class TextTable:
-    """The columns that a person needs. Instead of the coverage of each measure, incomplete values have a mark."""
+    """The columns that a person needs. Instead of the coverage of each measure, doubtful values have a mark."""
 
-    def __init__(self, table: Table, calendar: Calendar, omitted: tuple[str, ...] = ("until",)) -> None:
+    def __init__(self, table: Table, calendar: Calendar) -> None:
         self._table, self._calendar = table, calendar
         shown = [
             index
             for index, column in enumerate(table.columns)
-            if column.name not in omitted
+            if column.name != "until"
             and (column.type != "coverage" or column.name == "coverage")
             and (column.name != "notes" or any(row[index] for row in table.rows))
         ]
@@ -70,18 +83,18 @@ class TextTable:
         if column.type == "text":
             return lambda row: row[index] or ("" if column.name == "notes" else NO_VALUE)
         if column.type == "coverage":
-            return lambda row: NO_VALUE if row[index] is None else f"{math.floor(round(row[index] * 1000, 6)) / 10:g} %"
+            return lambda row: NO_VALUE if row[index] is None else percent_text(row[index])
         if column.type == "time":
             pattern = "%Y-%m-%d" if has_only_dates(self._table, index, self._calendar) else "%Y-%m-%d %H:%M"
             clock = cache(lambda time_ms: f"{self._calendar.local(time_ms):{pattern}}")
             return lambda row: NO_VALUE if row[index] is None else clock(row[index])
-        decimals, rated_by = decimals_of(self._table, index), self._table.position(column.coverage)
+        decimals, is_doubtful = decimals_of(self._table, index), self._table.doubt_about(index)
 
         def number(row: Row) -> str:
             if row[index] is None:
                 return f"{NO_VALUE} "
-            is_incomplete = rated_by is not None and row[rated_by] is not None and row[rated_by] < 1
-            self.has_marks |= is_incomplete
-            return f"{row[index]:,.{decimals}f}{INCOMPLETE_MARK if is_incomplete else ' '}"
+            is_marked = is_doubtful(row)
+            self.has_marks |= is_marked
+            return f"{row[index]:,.{decimals}f}{MARK if is_marked else ' '}"
 
         return number

@@ -12,7 +12,7 @@ import msgspec
 from headworks.historian.reports.running import ComputedReport, Steps
 from headworks.historian.reports.workbook import workbook_bytes
 from headworks.historian.spreadsheets import plain_number, write_csv
-from headworks.history.reports.table import ColumnType, Table
+from headworks.history.reports.table import Column, ColumnType, Table
 
 
 def file_content(report: ComputedReport, file_format: str) -> Steps[bytes]:
@@ -35,7 +35,7 @@ def _csv_bytes(report: ComputedReport) -> Steps[bytes]:
 
 def json_document(report: ComputedReport) -> dict[str, Any]:
     """`hw.report/1`. Times are in ISO 8601, with the offset of the platform's zone."""
-    spec, calendar, span, (cells, totals, warnings) = report
+    spec, calendar, span, (cells, totals, warnings, _) = report
     clock = cache(lambda time_ms: calendar.local(time_ms).isoformat(timespec="seconds"))
 
     def objects(table: Table) -> list[dict[str, Any]]:
@@ -50,11 +50,15 @@ def json_document(report: ComputedReport) -> dict[str, Any]:
         "from": clock(span.start),
         "until": clock(span.stop),
         "per": spec.per,
-        "columns": [column._asdict() for column in cells.columns],
+        "columns": list(map(_column_object, cells.columns)),
         "rows": objects(cells),
         "totals": objects(totals) if totals else [],
         "warnings": warnings,
     }
+
+
+def _column_object(column: Column) -> dict[str, Any]:
+    return {name: value for name, value in column._asdict().items() if name != "title" or value}
 
 
 def _converted(table: Table, conversions: Mapping[ColumnType, Callable[[Any], Any]]) -> Iterator[list[Any]]:

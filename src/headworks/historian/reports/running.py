@@ -67,17 +67,21 @@ def finished(steps: Steps[T], progress: Callable[[str], object] = lambda _: None
             return result
 
 
-def run_request(client: Client, request: ReportRequest, reference: float | None = None) -> Steps[ComputedReport]:
-    """Relative times count from `reference`, or else from now."""
+def run_request(
+    client: Client, request: ReportRequest, reference: float | None = None, *, with_overviews: bool = False
+) -> Steps[ComputedReport]:
+    """Relative times count from `reference`, or else from now. A workbook and a mail need the overviews."""
     platform = applied_spec(client)
     report = report_named(platform, request.name)
     calendar = calendar_of(platform, report)
     report = with_period(report, request.per, calendar)
     span = requested_span(request, report, calendar, reference or time.time())
-    return (yield from run_report(client, platform, report, span))
+    return (yield from run_report(client, platform, report, span, with_overviews=with_overviews))
 
 
-def run_report(client: Client, platform: PlatformSpec, report: ReportSpec, span: range) -> Steps[ComputedReport]:
+def run_report(
+    client: Client, platform: PlatformSpec, report: ReportSpec, span: range, *, with_overviews: bool = False
+) -> Steps[ComputedReport]:
     """A span that starts at or before 0 begins with the history."""
     failure, deadline = f"cannot compute the report {report.name}", time.monotonic() + TIME_S_MAX
     for _ in range(ATTEMPTS_MAX):
@@ -85,7 +89,7 @@ def run_report(client: Client, platform: PlatformSpec, report: ReportSpec, span:
             with (
                 tempfile.TemporaryDirectory(prefix="hw-report-") as scratch,
                 closing(QueryCache(client.home)) as cache,
-                closing(steps := _Attempt(client, platform, report, cache, Path(scratch)).run(span)),
+                closing(steps := _Attempt(client, platform, report, cache, Path(scratch)).run(span, with_overviews)),
             ):
                 while time.monotonic() < deadline:
                     yield next(steps)
@@ -118,12 +122,14 @@ class _Attempt:
         self._journal = Journal()
         self._warnings = list[str]()
 
-    def run(self, span: range) -> Steps[ComputedReport]:
+    def run(self, span: range, with_overviews: bool) -> Steps[ComputedReport]:
         report, platform, now_ms = self._report, self._platform, round(time.time() * 1000)
         if not (span := range(max(0, span.start), min(span.stop, now_ms))):
             raise Refused("its range is in the future")
         margin_ms = _LONGEST_PERIOD_MS + CONTEXT_MS
-        first_day, end_day = max(0, span.start - margin_ms) // DAY_MS, (span.stop + margin_ms) // DAY_MS
+        is_compared = report.lags or (with_overviews and report.compare != "none")
+        earlier_ms = len(span) + 2 * _LONGEST_PERIOD_MS if is_compared else 0  # the range grows at both ends
+        first_day, end_day = max(0, span.start - earlier_ms - margin_ms) // DAY_MS, (span.stop + margin_ms) // DAY_MS
         days = yield from self._open(range(first_day * DAY_MS, end_day * DAY_MS), span)
         if span.start:
             starts = period_starts(report.per, span, self._calendar)
@@ -135,7 +141,9 @@ class _Attempt:
         version = code_versions(), duckdb.__version__
         sources = self._journal.sources(collecting_sources(self._client, report.topic), report.topic)
         history = History(days, self._gaps, labels, self._cache, version, sources, self._expiry)
-        result = yield from compute(report, self._calendar, starts, history, now_ms=now_ms, scratch=self._scratch)
+        result = yield from compute(
+            report, self._calendar, starts, history, now_ms=now_ms, scratch=self._scratch, with_overviews=with_overviews
+        )
         result.warnings[:0] = self._warnings
         return ComputedReport(report, self._calendar, range(starts[0], starts[-1]), result)
 

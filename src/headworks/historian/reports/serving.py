@@ -13,10 +13,11 @@ from headworks.historian.reports.documents import file_content, json_document
 from headworks.historian.reports.running import ComputedReport, Steps
 from headworks.history.reports.computing import Result
 from headworks.history.reports.table import Table
+from headworks.model.history.reports import natures_of
 
 VIEW = "view"  # the format for the console's own pages
+GUESSED = "$guessed"  # in a row of that format, the columns whose value is a guess
 VIEW_ROWS_MAX, CELLS_MAX, BODY_BYTES_MAX = 2000, 2_000_000, 64_000_000
-_ADDITIVE_KINDS = ("increase", "integral", "time_in", "starts", "sum", "count")
 
 
 def response_body(report: ComputedReport, file_format: str, redactor: Redactor) -> Steps[bytes]:
@@ -40,14 +41,19 @@ def _too_large(report: ComputedReport, limit: str) -> Refused:
 
 def _view(report: ComputedReport, redactor: Redactor) -> bytes:
     """The JSON document with only the latest rows, and with hints for their display."""
-    spec, calendar, span, (cells, totals, warnings) = report
-    shown_totals = totals and Table(totals.columns, totals.rows[:VIEW_ROWS_MAX])
+    spec, calendar, span, (cells, totals, warnings, _) = report
+    shown_totals = totals and totals._replace(rows=totals.rows[:VIEW_ROWS_MAX])
     shown = report._replace(result=Result(_latest(cells), shown_totals, warnings))
-    document = json_document(_redacted(shown, redactor))
+    shown = _redacted(shown, redactor)
+    document = json_document(shown)
+    for name, table in (("rows", shown.result.cells), ("totals", shown.result.totals)):
+        for row in document[name] if table else ():
+            if table and (guessed := table.guesses.get(row.get("notes", ""))):
+                row[GUESSED] = guessed
     for index, column in enumerate(document["columns"]):
         if column["type"] == "number":
             column["decimals"] = decimals_of(shown.result.cells, index)
-    additive = [measure.name for measure in spec.measures if measure.kind in _ADDITIVE_KINDS and not spec.sql]
+    additive = [name for name, nature in natures_of(spec.measures).items() if nature == "amount" and not spec.sql]
     counts = {"row_count": len(cells.rows), "total_count": len(totals.rows) if totals else 0}
     return msgspec.json.encode(document | counts | {"range": range_text(span, calendar), "additive": additive})
 
@@ -58,7 +64,7 @@ def _latest(cells: Table) -> Table:
     if time is not None and len(cells.rows) > VIEW_ROWS_MAX:
         cut_period = cells.rows[-VIEW_ROWS_MAX - 1][time]
         rows = [row for row in rows if row[time] != cut_period] or rows
-    return Table(cells.columns, rows)
+    return cells._replace(rows=rows)
 
 
 def _redacted(report: ComputedReport, redactor: Redactor) -> ComputedReport:
@@ -67,16 +73,27 @@ def _redacted(report: ComputedReport, redactor: Redactor) -> ComputedReport:
 
     def table(original: Table) -> Table:
         columns = [
-            column._replace(name=clean(column.name), unit=clean(column.unit), coverage=clean(column.coverage))
+            column._replace(
+                name=clean(column.name),
+                unit=clean(column.unit),
+                coverage=clean(column.coverage),
+                title=clean(column.title),
+            )
             for column in original.columns
         ]
         rows = [tuple(clean(value) if isinstance(value, str) else value for value in row) for row in original.rows]
-        return Table(columns, rows)
+        guesses = {clean(notes): list(map(clean, names)) for notes, names in original.guesses.items()}
+        return Table(columns, rows, guesses)
 
-    cells, totals, warnings = report.result
+    cells, totals, warnings, overviews = report.result
+    overviews = [
+        item._replace(total=table(item.total), groups=table(item.groups), periods=table(item.periods))
+        for item in overviews
+    ]
     measures = tuple(
         msgspec.structs.replace(measure, name=clean(measure.name), expression=clean(measure.expression))
         for measure in report.spec.measures
     )
     spec = msgspec.structs.replace(report.spec, title=clean(report.spec.title), measures=measures)
-    return report._replace(spec=spec, result=Result(table(cells), totals and table(totals), [*map(clean, warnings)]))
+    result = Result(table(cells), totals and table(totals), [*map(clean, warnings)], overviews)
+    return report._replace(spec=spec, result=result)

@@ -1,4 +1,7 @@
-"""A report as an XLSX workbook, with sheets for its cells, its totals and its circumstances."""
+"""A report as an XLSX workbook, with sheets for its cells, its totals, its circumstances and its summary.
+
+Programs read the sheets by position, so the cells come first. The summary is the active sheet, which people see first.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,8 @@ from functools import cache
 from headworks.errors import Refused
 from headworks.historian.reports.display import decimals_of, has_only_dates, heading, range_text
 from headworks.historian.reports.running import ComputedReport, Steps
+from headworks.historian.reports.summary import summary_of
+from headworks.historian.reports.summary_sheet import add_summary
 from headworks.historian.spreadsheets import SheetColumn, Workbook, new_workbook, require_workbooks
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.table import Table
@@ -22,7 +27,7 @@ def workbook_bytes(report: ComputedReport) -> Steps[bytes]:
     """Times are local, because a spreadsheet has no zones."""
     failure = f"cannot write the report {report.spec.name} as a workbook"
     require_workbooks(failure)
-    cells, totals, _ = report.result
+    cells, totals, *_ = report.result
     if len(cells.rows) > ROWS_MAX:
         raise Refused(f"{failure}: it has more than {ROWS_MAX:,} rows", hint="use CSV, or a shorter range")
     with new_workbook(output := io.BytesIO(), report.spec.title) as book:
@@ -30,6 +35,7 @@ def workbook_bytes(report: ComputedReport) -> Steps[bytes]:
         if totals:
             yield from _add_table(book, "Totals", totals, report.calendar)
         book.add_facts(_circumstances(report))
+        add_summary(book, summary_of(report))
     return output.getvalue()
 
 
@@ -39,14 +45,19 @@ def _add_table(book: Workbook, name: str, table: Table, calendar: Calendar) -> I
         number_format = _number_format(table, index, calendar)
         texts = {row[index] or "" for row in table.rows} if column.type == "text" else {number_format}
         width = max(map(len, texts), default=0)
-        columns.append(SheetColumn(heading(column), number_format, width, table.position(column.coverage)))
+        is_marked = table.doubt_about(index) if column.type == "number" else None
+        is_numeric = column.type in ("number", "coverage")
+        columns.append(SheetColumn(heading(column), number_format, width, is_marked, "right" if is_numeric else "left"))
     local = cache(lambda time_ms: calendar.local(time_ms).replace(tzinfo=None))
     times = {index for index, column in enumerate(table.columns) if column.type == "time"}
     rows = (
         [local(value) if index in times and value is not None else value for index, value in enumerate(row)]
         for row in table.rows
     )
-    return book.add_table(name, columns, rows, len(table.rows))
+    printed = len(columns) if (notes := table.position("notes")) is None else notes + 1
+    if any(column.type != "coverage" for column in table.columns[printed:]):
+        printed = len(columns)
+    return book.add_table(name, columns, rows, len(table.rows), printed_columns=printed)
 
 
 def _number_format(table: Table, index: int, calendar: Calendar) -> str:
@@ -67,7 +78,7 @@ def _circumstances(report: ComputedReport) -> list[tuple[str, str]]:
         ("Range", range_text(span, calendar)),
         ("Time zone", str(calendar.zone)),
         ("Computed", f"{datetime.now(calendar.zone):%Y-%m-%d %H:%M}"),
-        ("Coverage", "The share of the time for which readings exist. Incomplete values are shaded."),
+        ("Coverage", "The share of the time for which readings exist. Incomplete and guessed values are shaded."),
         *((measure.name, f"{measure.kind}: {measure.expression}") for measure in spec.measures),
         *(("Warning", warning) for warning in result.warnings),
     ]

@@ -13,5 +13,6 @@ counters.py   turns the runs of a counter into increases, which `counter_series.
 pace.py       the recent pace of a counter
 cells.py      the totals of one group, with their coverage and notes
 ledger.py     the series and totals of all keys, in the groups of `signals/grouping.py`
-table.py      the result
+figures.py    the values of all measures at each level of totals, with formulas and the periods of `comparisons.py`
+table.py      the result, which `statements.py` transforms by SQL, and `overviews.py` condenses for a summary
 """

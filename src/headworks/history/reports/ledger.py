@@ -13,12 +13,12 @@ from headworks.history.reports.counter_series import CounterSeries
 from headworks.history.reports.dated_series import DatedSeries
 from headworks.history.reports.series import IntervalSeries, Membership, Series
 from headworks.history.reports.summaries import Run, Summaries, Summary
-from headworks.history.reports.table import VALUES_MAX
 from headworks.history.reports.views import View
 from headworks.model.history.reports import MeasureSpec, ReportSpec
 from headworks.model.signals.devices import Labels
 from headworks.signals.grouping import Group, Grouping
 
+VALUES_MAX = 2_000_000  # rows times measures
 KEY_PERIODS_MAX = 10_000_000  # keys times measures times periods
 _AnySeries = Series | DatedSeries
 

@@ -35,13 +35,13 @@ from headworks.history.reports.readings import (
     day_span,
     table_source,
 )
-from headworks.model.history.reports import MeasureKind, MeasureSpec
+from headworks.model.history.reports import MeasureSpec
 from headworks.model.signals.counters import ELAPSED_S_MIN, LEAP_FACTOR, Reading
 from headworks.signals.timelines import MEMORY_MS, Timeline, Timelines
 
 CACHED_RUNS_MAX = 250_000  # of one day
 REREAD_DAYS_MAX = 4
-_AGGREGATES: dict[MeasureKind, str] = {"min": "min", "max": "max", "increase": "max"}  # the others are sums
+_AGGREGATES: dict[str, str] = {"min": "min", "max": "max", "increase": "max"}  # the others are sums
 # `foreign` is a bad record without the measure's fields. A `retained` message only shows that the key has them.
 Doubt = Literal["", "uncertain", "repeated", "foreign", "retained"]
 

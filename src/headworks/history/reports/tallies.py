@@ -47,11 +47,12 @@ class History(NamedTuple):
 
 
 class Tally(NamedTuple):
-    """Each group has the totals of each measure."""
+    """Each group has the totals of each measure. With `keys_move`, a key can be in several groups within one cell."""
 
     grid: Grid
     groups: dict[Group, list[Totals]]
     warnings: list[str]
+    keys_move: bool
 
 
 def tally(
@@ -91,7 +92,7 @@ def tally(
         if expired_keys:
             count = pluralize(len(expired_keys), "device")
             warnings.append(f"the last readings of {count}, such as {expired_keys[0]}, have expired")
-        return Tally(grid, groups, warnings)
+        return Tally(grid, groups, warnings, keys_move=bool(grouping.fields or grouping.edges))
 
 
 def _gap_edges(history: History) -> Iterator[int]:

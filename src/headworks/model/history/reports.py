@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import date
 from typing import Annotated, Literal, get_args
@@ -9,11 +10,13 @@ from typing import Annotated, Literal, get_args
 import msgspec
 
 from headworks.foundation.durations import duration
-from headworks.model.compatibility import Since
+from headworks.model.compatibility import NewValues, Since
+from headworks.model.history.formulas import Nature, inputs_of, nature_of, parse_formula
 from headworks.schedules.calendar import EVERY_DAY, Calendar
 
 REPORTS_MAX, MEASURES_MAX, GROUPING_MAX, SHIFTS_MAX = 100, 20, 5, 12
 LISTED_KEYS_MAX, EXPRESSION_CHARS_MAX, SQL_CHARS_MAX = 20_000, 1000, 20_000
+LOOKUPS_MAX, LOOKUP_ROWS_MAX = 5, 20_000
 HOURS_MAX, PRICES_MAX = 50, 1000  # the entries of all shifts or bands, and the dates of a price
 DAY_S, DAY_MINUTES = 86_400, 1440
 MEMORY_S = 400 * DAY_S  # how long a key's last reading matters
@@ -23,6 +26,10 @@ NAMED_PERIODS = ("hour", SHIFT, "day", "week", "month", "year")
 OWN_COLUMNS = ("time", "until", "coverage", "notes")
 MeasureKind = Literal["increase", "integral", "mean", "min", "max", "time_in", "starts", "last", "sum", "count"]
 MEASURE_KINDS: tuple[MeasureKind, ...] = get_args(MeasureKind)
+Lag = Literal["previous", "previous_year"]
+DerivedKind = Literal["formula", Lag]  # computed from other measures
+DERIVED_KINDS: tuple[DerivedKind, ...] = get_args(DerivedKind)
+_LEVEL_KINDS = ("mean", "min", "max", "last")
 
 
 class ShiftSpec(msgspec.Struct, frozen=True):
@@ -55,10 +62,11 @@ class MeasureSpec(msgspec.Struct, frozen=True):
     """One column of a report. `expression` is in DuckDB's SQL, and `key` is a glob pattern.
 
     With `prices`, the column has the cost of the measure. With `peak_s`, it has its highest rate in such an interval.
+    The `expression` of a derived measure is a formula, or the name of the measure that it compares.
     """
 
     name: str
-    kind: MeasureKind
+    kind: Annotated[Literal[MeasureKind, DerivedKind], NewValues("0.6.0", DERIVED_KINDS)]
     expression: str
     hold_s: float  # 0 stands for `forever`, unless it `follows_signal`
     key: str = ""
@@ -73,6 +81,25 @@ class MeasureSpec(msgspec.Struct, frozen=True):
     stamped: Annotated[Literal["start", "end"], Since("0.6.0", restarts=False, ignorable=False)] = "start"
     prices: Annotated[tuple[PriceSpec, ...], Since("0.6.0", restarts=False, ignorable=False)] = ()
     peak_s: Annotated[float, Since("0.6.0", restarts=False, ignorable=False)] = 0.0
+    title: Annotated[str, Since("0.6.0", restarts=False, ignorable=True)] = ""
+    total: Annotated[Literal["sum", "formula"] | None, Since("0.6.0", restarts=False, ignorable=False)] = None
+
+    @property
+    def is_derived(self) -> bool:
+        """Whether it is computed from other measures, instead of readings."""
+        return self.kind in DERIVED_KINDS
+
+    @property
+    def lag(self) -> Lag | None:
+        """How far a comparison looks back."""
+        return self.kind if self.kind in ("previous", "previous_year") else None
+
+    @property
+    def inputs(self) -> list[str]:
+        """The measures from which it is derived."""
+        if self.kind == "formula":
+            return list(dict.fromkeys(inputs_of(parse_formula(self.expression))))
+        return [self.expression] if self.lag else []
 
     @property
     def counts_events(self) -> bool:
@@ -88,6 +115,15 @@ class MeasureSpec(msgspec.Struct, frozen=True):
     def hold_ms(self) -> int:
         """How long a value lasts without a further reading."""
         return round((self.hold_s or MEMORY_S) * 1000)
+
+
+class LookupSpec(msgspec.Struct, frozen=True):
+    """A table for a report's `sql`. In its packed `rows`, the columns of `dates` and `times` are in ISO 8601."""
+
+    name: str
+    rows: str
+    dates: tuple[str, ...] = ()
+    times: tuple[str, ...] = ()
 
 
 class ReportSpec(msgspec.Struct, frozen=True):
@@ -111,11 +147,52 @@ class ReportSpec(msgspec.Struct, frozen=True):
     to: str = ""
     dated_rows: Annotated[str, Since("0.6.0", restarts=False, ignorable=False)] = ""
     bands: Annotated[tuple[ShiftSpec, ...], Since("0.6.0", restarts=False, ignorable=False)] = ()
+    lookups: Annotated[tuple[LookupSpec, ...], Since("0.6.0", restarts=False, ignorable=False)] = ()
+    compare: Annotated[Literal[Lag, "none"], Since("0.6.0", restarts=False, ignorable=True)] = "previous"
+
+    @property
+    def read_measures(self) -> tuple[MeasureSpec, ...]:
+        """Those that are computed from readings."""
+        return tuple(measure for measure in self.measures if not measure.is_derived)
+
+    @property
+    def lags(self) -> list[Lag]:
+        """Those of its measures."""
+        return sorted({measure.lag for measure in self.measures if measure.lag})
+
+    @property
+    def uncompared(self) -> ReportSpec:
+        """The report without the measures that depend on a comparison."""
+        omitted = compared_names(self.measures)
+        return msgspec.structs.replace(self, measures=tuple(item for item in self.measures if item.name not in omitted))
 
     @property
     def splits(self) -> tuple[str, ...]:
         """The entries of `by` that divide time instead of devices. Without bands, `band` is an ordinary label."""
         return tuple(name for name in ((SHIFT, BAND) if self.bands else (SHIFT,)) if name in self.by)
+
+
+def compared_names(measures: Iterable[MeasureSpec]) -> set[str]:
+    """The comparisons, and the formulas that depend on them."""
+    names = set[str]()
+    for measure in measures:
+        if measure.lag or not names.isdisjoint(measure.inputs):
+            names.add(measure.name)
+    return names
+
+
+def natures_of(measures: Iterable[MeasureSpec]) -> dict[str, Nature]:
+    """How each measure behaves in a total."""
+    natures = dict[str, Nature]()
+    for measure in measures:
+        nature: Nature = "peak" if measure.peak_s else "level" if measure.kind in _LEVEL_KINDS else "amount"
+        if measure.lag:
+            nature = natures[measure.expression]
+        elif measure.kind == "formula" and measure.total != "sum":
+            nature = nature_of(parse_formula(measure.expression), natures)
+            nature = "level" if measure.total and nature == "unclear" else nature
+        natures[measure.name] = nature
+    return natures
 
 
 def period_minutes(per: str) -> int | None:

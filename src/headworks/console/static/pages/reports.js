@@ -146,10 +146,11 @@ function choices(view, summary, hasShifts) {
  * @param {Report} report
  */
 function barsPanel(view, report) {
-  const names = report.columns.filter(({ type }) => type === "number").map(({ name }) => name);
+  const measures = report.columns.filter(({ type }) => type === "number");
+  const names = measures.map(({ name }) => name);
   if (!names.length) return null;
   const measure = names.includes(view.query.measure) ? view.query.measure : names[0];
-  const options = Object.fromEntries(names.map((name) => [name, name]));
+  const options = Object.fromEntries(measures.map(({ name, title }) => [name, title ?? name]));
   const onChoice = (/** @type {string} */ name) => choose(view, { measure: name });
   const tools = names.length > 1 && chips("Measure", options, measure, onChoice);
   const title = report.per === "total" ? "Whole range" : `Per ${report.per}`;

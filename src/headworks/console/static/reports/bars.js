@@ -1,7 +1,7 @@
 // One measure of a report as bars: stacked if its groups add up, and otherwise side by side.
 
 import { count, h, nothing } from "../parts.js";
-import { formatOf, hasOnlyDates, headingOf, isIncomplete, NO_VALUE, numberText, remarksOf } from "./cells.js";
+import { formatOf, hasOnlyDates, headingOf, isDoubtful, NO_VALUE, numberText, remarksOf } from "./cells.js";
 
 const GROUPS_MAX = 12;
 const COLUMNS_MAX = 200; // stacks, or bars side by side
@@ -137,7 +137,7 @@ export function reportBars(report, name) {
       return h("span", { class: "absent", style: { ...place, "--zero": length(share(from)) } }, "×");
     const extent = { bottom: length(share(Math.min(from, to))), height: length(Math.abs(share(to) - share(from))) };
     return h("i", {
-      class: isIncomplete(measure, row) && "incomplete",
+      class: isDoubtful(measure, row) && "incomplete",
       style: { ...place, ...extent, ...colour(group) },
     });
   };
@@ -157,8 +157,8 @@ export function reportBars(report, name) {
     { class: "legend" },
     h("b", {}, headingOf(measure)),
     groups.map((group, index) => h("span", {}, h("i", { class: "key", style: colour(index) }), group)),
-    bars.some(({ row }) => isIncomplete(measure, row)) &&
-      h("span", {}, h("i", { class: "key incomplete" }), "incomplete"),
+    bars.some(({ row }) => isDoubtful(measure, row)) &&
+      h("span", {}, h("i", { class: "key incomplete" }), "incomplete or guessed"),
     bars.some(({ row }) => row[name] === null) && h("span", {}, "× no data"),
     note && h("span", { class: "warn" }, note),
   );

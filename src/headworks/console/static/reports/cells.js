@@ -8,13 +8,20 @@
 export const NO_VALUE = "–";
 
 /** @param {Column} column */
-export const headingOf = ({ name, unit }) => (unit ? `${name} (${unit})` : name);
+export const headingOf = ({ name, title = name, unit }) => (unit ? `${title} (${unit})` : title);
 
 /**
  * @param {Column} column
  * @param {Row} row
  */
-export const isIncomplete = ({ coverage }, row) => Boolean(coverage) && (row[coverage] ?? 1) < 1;
+const isIncomplete = ({ coverage }, row) => Boolean(coverage) && (row[coverage] ?? 1) < 1;
+
+/**
+ * Whether a value is incomplete or a guess.
+ * @param {Column} column
+ * @param {Row} row
+ */
+export const isDoubtful = (column, row) => isIncomplete(column, row) || Boolean(row.$guessed?.includes(column.name));
 
 /**
  * Rounds down, so that an incomplete value never has 100 %.

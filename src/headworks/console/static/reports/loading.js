@@ -6,7 +6,8 @@ const SILENCE_MS = 100_000; // longer than the console waits for one time slice
 const REVOKE_MS = 60_000;
 
 /**
- * @typedef {{ name: string, type: string, unit: string, decimals: number | null, coverage: string }} Column
+ * @typedef {{ name: string, type: string, unit: string, decimals: number | null, coverage: string,
+ *   title?: string }} Column
  * @typedef {Record<string, any>} Row
  * @typedef {{ name: string, title: string, zone: string, range: string, per: string, columns: Column[], rows: Row[],
  *   totals: Row[], row_count: number, total_count: number, additive: string[], warnings: string[] }} Report

@@ -1,14 +1,14 @@
 // A report's rows or totals as a table.
 
 import { h } from "../parts.js";
-import { formatOf, headingOf, isIncomplete, remarksOf } from "./cells.js";
+import { formatOf, headingOf, isDoubtful, remarksOf } from "./cells.js";
 
 /**
  * @typedef {import("./loading.js").Column} Column
  * @typedef {import("./loading.js").Row} Row
  */
 
-export const TABLE_LEGEND = "* incomplete, – no data";
+export const TABLE_LEGEND = "* incomplete or guessed, – no data";
 
 /**
  * Keeps the order of the groups within each period.
@@ -42,7 +42,7 @@ const isNumeric = ({ type }) => type === "number" || type === "coverage";
 function cell(column, row, text) {
   if (column.name === "notes") return h("td", { class: "notes", title: text }, text);
   if (column.type !== "number") return h("td", { class: isNumeric(column) && "n soft" }, text);
-  const isMarked = isIncomplete(column, row);
+  const isMarked = isDoubtful(column, row);
   const flag = isMarked && row[column.name] !== null && h("span", { class: "flag" }, "*");
   return h("td", { class: isMarked ? "n incomplete" : "n", title: remarksOf(column, row) || null }, text, flag);
 }
