@@ -9,6 +9,8 @@ from itertools import pairwise
 from operator import itemgetter
 from zoneinfo import ZoneInfo
 
+import pyarrow.parquet as pq
+
 from headworks.historian.reports.running import ComputedReport, finished
 from headworks.history.files.loaded_timings import load_sources
 from headworks.history.files.row_groups import ANY_TIME
@@ -18,6 +20,7 @@ from headworks.history.reports.readings import StoredDays
 from headworks.history.reports.tallies import History
 from headworks.model.history.reports import MeasureSpec, ReportSpec, ShiftSpec
 from headworks.signals.labels import TopicLabels
+from support.history import table_of
 
 BERLIN = ZoneInfo("Europe/Berlin")
 SHIFTS = (ShiftSpec("early", 360), ShiftSpec("late", 840), ShiftSpec("night", 1320))
@@ -53,6 +56,15 @@ def computed(history, report, start_ms, end_ms, *, cache=None, gaps=(), now_ms=N
         report, calendar, starts, source, now_ms=now_ms or local("2027-01-01"), scratch=history.path.parent, **options
     )
     return ComputedReport(report, calendar, range(starts[0], starts[-1]), finished(steps))
+
+
+def of_rows(rows, report, span, scratch, *, calendar=None, gaps=(), now_ms=None, sources=()):
+    """The result for rows in memory, which needs no broker."""
+    calendar = calendar or Calendar(BERLIN, SHIFTS, report.day_starts_minute)
+    pq.write_table(table_of(rows), path := scratch / "rows.parquet")
+    source = History(StoredDays(None, [path], ANY_TIME), gaps, TopicLabels(), None, sources=sources)
+    starts = calendar.starts(report.per, span)
+    return finished(compute(report, calendar, starts, source, now_ms=now_ms or local("2027-01-01"), scratch=scratch))
 
 
 def objects(table):

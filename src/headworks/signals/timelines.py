@@ -88,6 +88,16 @@ class Timeline:
         index = bisect_right(self._timing_starts_ms, time_ms)
         return self._timings[index - 1][1] if index else UNKNOWN
 
+    def calm_until_ms(self, reading_ms: int) -> int:
+        """Up to this time, readings have the timing of this one, and only their `Lifetime` limits their validity."""
+        outage, timing, gap = (
+            bisect_right(times_ms, reading_ms) for times_ms in (self._cuts_ms, self._timing_starts_ms, self._gap_edges)
+        )
+        starts_ms = [item.start_ms for item in self.outages[outage : outage + 1]]
+        return min(
+            [NEVER_MS, *starts_ms, *self._timing_starts_ms[timing : timing + 1], *self._gap_edges[gap : gap + 1]]
+        )
+
     def is_steady_at(self, time_ms: int) -> bool:
         """Whether a source was collecting the device, and a value of any age may have been valid."""
         is_enrolled = bool(self._timings) and self._timing_starts_ms[0] < time_ms

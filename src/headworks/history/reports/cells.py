@@ -52,7 +52,7 @@ Notes = dict[NoteKind, dict[str, Occurrences]]  # by key
 class Totals:
     """Each list has an element for each cell of the grid, and times add up over the keys of the group.
 
-    `held_ms` also includes the time within gaps, which is `missing_ms` too.
+    `held_ms` weights a mean. It also includes the time within gaps, which is `missing_ms` too.
     """
 
     def __init__(self, measure: MeasureSpec, cell_count: int) -> None:

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import math
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import NamedTuple
+from itertools import pairwise
+from typing import Any, NamedTuple
 
+from headworks.history.files.file_names import DAY_MS
 from headworks.history.reports.cells import Totals
 from headworks.history.reports.counters import EXCURSION_MS_MAX, Counter, Rise, Step
-from headworks.history.reports.lifetimes import is_coarse, lifetime_of
+from headworks.history.reports.lifetimes import COARSE_INTERVALS, is_coarse, lifetime_of
 from headworks.history.reports.periods import Grid
-from headworks.history.reports.series import Membership, Series
+from headworks.history.reports.series import Membership, Series, Stretch
 from headworks.history.reports.summaries import Run, is_good
 from headworks.model.history.reports import MeasureSpec
-from headworks.model.signals.counters import Pace, Reading
+from headworks.model.signals.counters import ELAPSED_S_MIN, Pace, Reading
 from headworks.signals.timelines import MEMORY_MS, NEVER_MS, Timeline
+
+_ELAPSED_MS_MIN = 1000 * ELAPSED_S_MIN
 
 
 class _Arrival(NamedTuple):
@@ -75,6 +81,96 @@ class CounterSeries(Series):
         if self._next_ms is None and run.first_ms >= self._grid.end_ms:
             self._next_ms = run.first_ms
 
+    def _add_ordinary(self, runs: Sequence[Run], start: int, stretch: Stretch) -> int:
+        """An ordinary run also rises at the usual pace, and the next one shows that it does not end with a spike."""
+        first = runs[start]
+        if first.first is None or not is_good(first) or first.first_ms - self._good_ms > stretch.gap_ms_max:
+            return start
+        if self._counter.settle(Reading(first.first_ms, first.first)) != (self._good_ms, self._value):
+            return start
+        end = self._pass_ordinary(runs, start, stretch.until_ms)
+        if end > start:
+            self._book_ordinary(runs[start:end], stretch.totals, stretch.slot)
+            self._counter.skip_to(Reading(self._good_ms, self._value))
+            self._sparse_count = 0
+        return end
+
+    def _pass_ordinary(self, runs: Sequence[Any], start: int, until_ms: int) -> int:
+        """Add the ordinary runs to the pace, and return the index of the next one. A comparison with NaN fails.
+
+        This and `_book_ordinary` are the inner loops of most reports, so they avoid calls.
+        """
+        pace, labels, rate_max = self._counter.pace, self._labels, self._measure.max_rate or math.inf
+        gap_ms_max = min(self._lifetime.hold_ms, COARSE_INTERVALS * self._measure.peak_s * 1000 or math.inf)
+        good_ms, value, end = self._good_ms, self._value, start
+        day_end_ms, step_max, day_step, day_rate = 0, 0.0, 0.0, 0.0
+        for run, following in pairwise(map(runs.__getitem__, range(start, len(runs)))):
+            first, last, after = run.first, run.last, following.first
+            if first is None or after is None or not value <= first <= last <= after or run.doubt:
+                break
+            gap_ms = run.first_ms - good_ms
+            if not 0 < gap_ms <= gap_ms_max or run.last_ms >= until_ms or run.labels != labels:
+                break
+            if run.first_ms >= day_end_ms:
+                if day_step:
+                    pace.add(good_ms, Pace(day_step, day_rate))
+                day_end_ms, day_step, day_rate = (run.first_ms // DAY_MS + 1) * DAY_MS, 0.0, 0.0
+                step_max = pace.ordinary_step_max(run.first_ms)
+            step = first - value
+            rate = step / (gap_ms / 1000 if gap_ms > _ELAPSED_MS_MIN else ELAPSED_S_MIN)
+            if step > step_max or run.inner > step_max or rate >= rate_max:
+                break
+            if step > day_step or run.inner > day_step:
+                day_step = max(step, run.inner)
+            if rate > day_rate or run.rate > day_rate:
+                day_rate = max(rate, run.rate)
+            good_ms, value = run.last_ms, last
+            end += 1
+        if day_step:
+            pace.add(good_ms, Pace(day_step, day_rate))
+        return end
+
+    def _book_ordinary(self, runs: Sequence[Any], totals: Totals, slot: int) -> None:
+        """Book the step before each run, the run's rise, and the time of both."""
+        edges, cell_of, values, covered_ms = self._grid.edges, self._grid.cell_of, totals.values, totals.covered_ms
+        is_divided, keeps_integers = self._divides(self._is_polled), not self._measure.peak_s
+        good_ms, value, cell, edge = self._good_ms, self._value, cell_of[slot], edges[slot + 1]
+        for run in runs:
+            step, rise, last_ms = run.first - value, run.last - run.first, run.last_ms
+            if last_ms < edge:
+                values[cell] = (values[cell] or 0.0) + step + rise
+                covered_ms[cell] += last_ms - good_ms
+            elif is_divided and last_ms < edges[slot + 2]:
+                before_ms, gap_ms = edge - good_ms, run.first_ms - good_ms
+                if before_ms == gap_ms:
+                    share, rest = step, 0.0
+                elif keeps_integers and step.is_integer():
+                    rest = step - (share := float(int(step) * before_ms // gap_ms))
+                else:
+                    share, rest = step * before_ms / gap_ms, step * (gap_ms - before_ms) / gap_ms
+                values[cell] = (values[cell] or 0.0) + share
+                covered_ms[cell] += before_ms
+                slot += 1
+                cell = cell_of[slot]
+                if last_ms > edge or rise:
+                    values[cell] = (values[cell] or 0.0) + rest + rise
+                    covered_ms[cell] += last_ms - edge
+                edge = edges[slot + 1]
+            else:
+                for part, length_ms in self._grid.parts(good_ms, last_ms):
+                    self._book_held(totals, part, length_ms)
+                self._book_step(Step(good_ms, run.first_ms, step, "", _Arrival(totals, self._is_polled)))
+                slot = bisect_right(edges, last_ms) - 1
+                cell, edge = cell_of[slot], edges[slot + 1]
+                if rise:
+                    totals.add(cell, rise)
+            good_ms, value = last_ms, run.last
+        self._accept(good_ms, value)
+
+    def _divides(self, is_polled: bool) -> bool:
+        """Whether a step is divided by time. For a peak it always is, or else each outage would end with one."""
+        return bool(self._measure.peak_s) or (is_polled and not self._measure.resets)
+
     def _valid_parts(self, following: Run | None) -> list[tuple[int, int]]:
         if not self._is_polled:
             return super()._valid_parts(following)
@@ -108,8 +204,7 @@ class CounterSeries(Series):
         parts = grid.parts(start_ms, end_ms)
         measure = self._measure
         booked_ms = max(start_ms, end_ms - 1) if is_polled or measure.peak_s else end_ms
-        is_divided = measure.peak_s or (is_polled and not measure.resets)  # an outage must not end with a peak
-        if not (is_divided and parts):
+        if not (self._divides(is_polled) and parts):
             slot = grid.slot_at(booked_ms)
             cells = {grid.cell_of[slot]: increase} if slot is not None else {}
         else:

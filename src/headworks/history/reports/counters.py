@@ -84,7 +84,7 @@ class Counter(Generic[Owner]):
         self._previous: Reading | None = None
         self._undecided: tuple[Reading | Rise, Owner] | None = None
         self._excursions = list[_Excursion[Owner]]()
-        self._pace = RecentPace()
+        self.pace = RecentPace()
         self._surge = Pace()  # of the previous step, if that was far above the pace
 
     def add(self, entry: Reading | Rise, owner: Owner) -> None:
@@ -95,6 +95,16 @@ class Counter(Generic[Owner]):
             return
         self._decide(entry)
         self._undecided = entry, owner
+
+    def settle(self, following: Reading) -> Reading | None:
+        """Book all steps, given the reading that is added next. Returns the last one, or None if a guess is open."""
+        self._decide(following)
+        self._undecided = None
+        return None if self._excursions else self._previous
+
+    def skip_to(self, reading: Reading) -> None:
+        """After `settle`: the caller has booked the steps up to this reading, and added them to the `pace`."""
+        self._previous, self._surge = reading, Pace()
 
     def finish(self) -> None:
         """Book all steps. A further reading begins a new series."""
@@ -117,14 +127,14 @@ class Counter(Generic[Owner]):
                 self._step(reading, after, owner)
         else:
             self._record(self._previous, entry.last, entry.last.value - self._previous.value, "", owner)
-            self._pace.add(entry.last.time_ms, entry.pace)
+            self.pace.add(entry.last.time_ms, entry.pace)
             self._surge = Pace()
 
     def _may_hide_leap(self, rise: Rise) -> bool:
         """If there is no pace yet, `summaries.py` has ended the run before each step that may be a leap."""
         if rise.last.time_ms < self._judged_from_ms:
             return False
-        pace, factor = self._pace.usual(rise.last.time_ms)
+        pace, factor = self.pace.usual(rise.last.time_ms)
         return 0 < factor * pace.step < rise.pace.step and factor * pace.rate < rise.pace.rate * (1 + ROUNDING)
 
     def _may_hide_glitch(self, first: Reading, rise: Rise, following: _Following) -> bool:
@@ -153,7 +163,7 @@ class Counter(Generic[Owner]):
                 self._excursions.append(_Excursion(before, reading.time_ms, change, is_counted_leap=True))
             if self._exceeds_pace(change, before, reading):
                 surge = Pace.of(change, elapsed_s)
-            self._pace.add(reading.time_ms, Pace.of(change, elapsed_s))
+            self.pace.add(reading.time_ms, Pace.of(change, elapsed_s))
             self._record(before, reading, change, "jump" if is_leap or is_doubtful else "", owner)
         else:
             self._leave_level(before, reading, following, owner)
@@ -175,7 +185,7 @@ class Counter(Generic[Owner]):
         else:
             increase, guess = reading.value, "reset"
         if has_wrapped or (resets and is_low):
-            excursion.largest_step = self._pace.largest_step(reading.time_ms) or math.inf
+            excursion.largest_step = self.pace.largest_step(reading.time_ms) or math.inf
         for earlier in self._excursions:
             earlier.is_final |= earlier.size < 0 and before.value >= earlier.before.value + earlier.size / 2
         self._excursions.append(excursion)
@@ -222,7 +232,7 @@ class Counter(Generic[Owner]):
         """Without any pace, that is a rise by more than the counter's value."""
         if reading.time_ms < self._judged_from_ms:
             return False
-        pace, factor = self._pace.usual(reading.time_ms)
+        pace, factor = self.pace.usual(reading.time_ms)
         if not pace.step:
             return increase > max(before.value, 0)
         return pace.is_exceeded(increase, seconds_between(before, reading), factor)
@@ -234,7 +244,7 @@ class Counter(Generic[Owner]):
         """
         if not self._exceeds_pace(increase, before, reading):
             return False
-        pace, factor = self._pace.usual(reading.time_ms)
+        pace, factor = self.pace.usual(reading.time_ms)
         pace = pace.joined(self._surge)
         if isinstance(following, Rise):
             following = following.read()[1] if following.pace.step else None

@@ -29,10 +29,10 @@ class DatedSeries:
         for part in self._parts:
             part.resume(run, expired_ms)
 
-    def add(self, run: Run) -> None:
+    def add(self, runs: Sequence[Run]) -> None:
         """See `Series`."""
         for part in self._parts:
-            part.add(run)
+            part.add(runs)
 
     def needs(self, start_ms: int) -> bool:
         """See `Series`."""

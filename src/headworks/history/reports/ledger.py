@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
@@ -20,6 +21,7 @@ from headworks.signals.grouping import Group, Grouping
 
 VALUES_MAX = 2_000_000  # rows times measures
 KEY_PERIODS_MAX = 10_000_000  # keys times measures times periods
+WAITING_RUNS_MAX = 100_000
 _AnySeries = Series | DatedSeries
 
 
@@ -33,8 +35,9 @@ class Ledger:
         self._measures, self._views, self.grouping, self._summaries = report.measures, views, grouping, summaries
         self.grids = [view.grid for view in views]  # by measure
         self._groups = dict[Group, list[Totals]]()
-        self.series = [dict[str, _AnySeries | None]() for _ in report.measures]  # None for a key of another measure
-        self._key_periods = 0
+        self._series = [dict[str, _AnySeries | None]() for _ in report.measures]  # None for a key of another measure
+        self._waiting = [defaultdict[str, list[Run]](list) for _ in report.measures]
+        self._waiting_count = self._key_periods = 0
 
     def has(self, number: int, key: str) -> bool:
         """Whether a measure applies to a series."""
@@ -42,18 +45,33 @@ class Ledger:
         return self.grouping.selects(key) and (not pattern or fnmatchcase(key, pattern))
 
     def add(self, summary: Summary) -> None:
-        """Book the runs of all measures."""
-        for series, run in self._with_series(summary):
-            series.add(run)
+        """Book the runs of all measures. They wait for those of further days, which the fast path takes at once."""
+        for runs, waiting in zip(summary, self._waiting, strict=True):
+            self._waiting_count += len(runs)
+            for run in runs:
+                waiting[run.key].append(run)
+        if self._waiting_count >= WAITING_RUNS_MAX:
+            self._book_waiting()
+
+    def _book_waiting(self) -> None:
+        for number, waiting in enumerate(self._waiting):
+            for key, runs in waiting.items():
+                if series := self._series_of(number, key):
+                    series.add(runs)
+            waiting.clear()
+        self._waiting_count = 0
 
     def resume(self, summary: Summary) -> None:
         """Begin with the last readings that have expired."""
-        for series, run in self._with_series(summary):
-            series.resume(run, self._expired_ms)
+        for number, runs in enumerate(summary):
+            for run in runs:
+                if series := self._series_of(number, run.key):
+                    series.resume(run, self._expired_ms)
 
     def keys_that_need(self, start_ms: int) -> list[set[str]]:
         """For each measure, the series whose cells the readings from a time after the range on can still change."""
-        return [{key for key, series in known.items() if series and series.needs(start_ms)} for known in self.series]
+        self._book_waiting()
+        return [{key for key, series in known.items() if series and series.needs(start_ms)} for known in self._series]
 
     def was_steady(self, key: str) -> bool:
         """Whether a device may have had a value when the history begins, from a reading that has expired."""
@@ -65,16 +83,14 @@ class Ledger:
             return False
         return self._summaries.timeline(measure, key).is_steady_at(self._expired_ms)
 
-    def _with_series(self, summary: Summary) -> Iterator[tuple[_AnySeries, Run]]:
-        for number, runs in enumerate(summary):
-            known = self.series[number]
-            for run in runs:
-                if series := known[run.key] if run.key in known else self._create(number, run.key):
-                    yield series, run
+    def _series_of(self, number: int, key: str) -> _AnySeries | None:
+        known = self._series[number]
+        return known[key] if key in known else self._create(number, key)
 
     def finish(self, expired_keys: Sequence[str] = ()) -> dict[Group, list[Totals]]:
         """The totals. All readings of the `expired_keys` are gone."""
-        for number, known in enumerate(self.series):
+        self._book_waiting()
+        for number, known in enumerate(self._series):
             seen = set(map(record_key, known))
             expired = expired_keys if _holds_values(self._measures[number]) else ()
             for key in dict.fromkeys((*self.grouping.listed, *expired)):
@@ -95,7 +111,7 @@ class Ledger:
             self._check_size(self._key_periods, KEY_PERIODS_MAX, "combinations of key, measure and period")
             if self._was_steady(number, key):
                 series.expect_from(self._expired_ms)
-        self.series[number][key] = series
+        self._series[number][key] = series
         return series
 
     def _parts(self, number: int, key: str) -> Iterator[Series]:

@@ -16,6 +16,7 @@ from headworks.model.signals.counters import LEAP_FACTOR, Pace
 PACE_DAYS = 7  # before the current one
 DISREGARDED_DAYS_MAX = 2
 ESTABLISHED_LEAP_FACTOR = 10
+_NONE = Pace()
 
 
 class RecentPace:
@@ -24,17 +25,23 @@ class RecentPace:
     def __init__(self) -> None:
         self._day, self._today = 0, Pace()
         self._earlier = dict[int, Pace]()  # by day
-        self._ranked = [Pace()]  # the largest steps and rates of the earlier days, down to the first that counts
+        self._ranking: list[Pace] | None = None
 
     def add(self, time_ms: int, pace: Pace) -> None:
         """Account for steps that end at this time."""
         self._move_to(time_ms)
-        self._today = self._today.joined(pace)
+        self._today = pace if self._today is _NONE else self._today.joined(pace)
 
     def largest_step(self, time_ms: int) -> float:
         """Of all days, or 0 if the counter has not risen."""
         self._move_to(time_ms)
         return max(self._ranked[0].step, self._today.step)
+
+    def ordinary_step_max(self, time_ms: int) -> float:
+        """No step up to this size is a leap on this day, whatever its other steps are."""
+        self._move_to(time_ms)
+        steps = sorted([pace.step for pace in self._earlier.values()])
+        return ESTABLISHED_LEAP_FACTOR * steps[-self._counted_rank] if steps else 0.0
 
     def usual(self, time_ms: int) -> tuple[Pace, float]:
         """The pace, and the factor by which a leap exceeds it."""
@@ -50,8 +57,18 @@ class RecentPace:
             return
         if self._today.step:
             self._earlier[self._day] = self._today
-        self._day, self._today = day, Pace()
-        self._earlier = {number: pace for number, pace in self._earlier.items() if number >= day - PACE_DAYS}
-        steps, rates = (sorted(values, reverse=True) for values in zip(Pace(), *self._earlier.values(), strict=True))
-        count = 1 + min(DISREGARDED_DAYS_MAX, len(self._earlier) // 2)
-        self._ranked = list(map(Pace, steps[:count], rates[:count]))
+        self._day, self._today, self._ranking = day, _NONE, None
+        while self._earlier and (oldest := next(iter(self._earlier))) < day - PACE_DAYS:
+            del self._earlier[oldest]
+
+    @property
+    def _counted_rank(self) -> int:
+        return 1 + min(DISREGARDED_DAYS_MAX, len(self._earlier) // 2)
+
+    @property
+    def _ranked(self) -> list[Pace]:
+        """The largest steps and rates of the earlier days, down to the first that counts."""
+        if self._ranking is None:
+            columns = zip(_NONE, *self._earlier.values(), strict=True)
+            self._ranking = list(map(Pace, *(sorted(values, reverse=True)[: self._counted_rank] for values in columns)))
+        return self._ranking

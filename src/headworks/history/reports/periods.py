@@ -145,6 +145,7 @@ class Grid:
         for gap in gaps:
             for slot, _ in self.parts(gap.start, gap.stop):
                 self.is_gap[slot] = True
+        self._gap_slots = [slot for slot, is_gap in enumerate(self.is_gap) if is_gap]
 
     def priced(self, prices: Mapping[int, float | None]) -> Grid:
         """The same cells, divided by price."""
@@ -162,6 +163,11 @@ class Grid:
         grid = copy(self)
         grid.start_ms, grid.end_ms = max(self.start_ms, span.start), min(self.end_ms, span.stop)
         return grid if grid.start_ms < grid.end_ms else None
+
+    def calm_until_ms(self, slot: int) -> int:
+        """The start of the next gap, or else the end of the range."""
+        index = bisect_right(self._gap_slots, slot)
+        return min(self.end_ms, self.edges[self._gap_slots[index]]) if index < len(self._gap_slots) else self.end_ms
 
     def period_at(self, time_ms: int) -> tuple[int, int]:
         """The start and end of the period that contains a time of the range."""

@@ -3,12 +3,17 @@
 The key's `Timeline` decides for how long a value is valid. Other time is missing while the key is expected: always if
 it is listed, and otherwise from the period of its first reading until `MEMORY_MS` after its last good one.
 A retained message has no value, but makes its key expected for as long.
+
+Most runs are *ordinary*: good, on time, and in the slot of the previous reading or the next one. `_add_ordinary` books
+these without the decisions of the general path, and with the same result (`test_report_fast_path.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from headworks.history.reports.cells import NoteKind, Totals
 from headworks.history.reports.lifetimes import (
@@ -16,6 +21,7 @@ from headworks.history.reports.lifetimes import (
     centre_offset_ms,
     is_coarse,
     lifetime_of,
+    run_gap_ms_max,
     summed_interval_ms,
 )
 from headworks.history.reports.periods import Grid
@@ -37,8 +43,17 @@ class Membership(NamedTuple):
     is_polled: bool = False
 
 
+class Stretch(NamedTuple):
+    """Ordinary runs continue from `slot`, end before `until_ms`, and are at most `gap_ms_max` apart."""
+
+    totals: Totals
+    slot: int
+    until_ms: int
+    gap_ms_max: int
+
+
 class Series:
-    """Call `add` with each run in order, and then `finish`."""
+    """Call `add` with the runs in order, and then `finish`."""
 
     def __init__(self, measure: MeasureSpec, grid: Grid, membership: Membership, timeline: Timeline) -> None:
         self._measure, self._grid, self._membership, self._timeline = measure, grid, membership, timeline
@@ -69,8 +84,61 @@ class Series:
         if not self._membership.is_listed:
             self._booked_ms = max(self._booked_ms, expired_ms)
 
-    def add(self, run: Run) -> None:
-        """Book the time since the previous run, and the run."""
+    def add(self, runs: Sequence[Run]) -> None:
+        """Book each run, and the time since the previous one."""
+        index = 0
+        while index < len(runs):
+            self._add_any(runs[index])
+            index += 1
+            if index < len(runs) and (stretch := self._stretch()):
+                index = self._add_ordinary(runs, index, stretch)
+
+    def _stretch(self) -> Stretch | None:
+        """None unless the last reading is good, needs no note, and lies in the range."""
+        good_ms, slot = self._good_ms, self._grid.slot_at(self._good_ms)
+        if slot is None or self._totals is None or self._doubts or self._grid.is_gap[slot]:
+            return None
+        if not (self._is_latest and self._booked_ms == good_ms > self._resumed_ms):
+            return None
+        until_ms = min(self._grid.calm_until_ms(slot), self._timeline.calm_until_ms(good_ms))
+        return Stretch(self._totals, slot, until_ms, run_gap_ms_max(self._measure, self._timing))
+
+    def _add_ordinary(self, runs: Sequence[Run], start: int, stretch: Stretch) -> int:
+        """Returns the index of the first run that is not ordinary."""
+        totals, slot, until_ms, gap_ms_max = stretch
+        edges, before_ms, after_ms = self._grid.edges, *self._reach_ms()
+        for index in range(start, len(runs)):
+            run, good_ms = runs[index], self._good_ms
+            if run.doubt or run.labels != self._labels or run.last is None or not is_good(run):
+                return index
+            if not (good_ms < run.first_ms <= good_ms + gap_ms_max and run.last_ms < until_ms):
+                return index
+            following = slot + (run.first_ms >= edges[slot + 1])
+            if run.first_ms - before_ms < edges[following] or run.last_ms + after_ms > edges[following + 1]:
+                return index
+            self._book_held(totals, slot, min(run.first_ms, edges[slot + 1]) - good_ms)
+            if following > slot and run.first_ms > edges[following]:
+                self._book_held(totals, following, run.first_ms - edges[following])
+            self._book_run(totals, slot := following, run)
+            self._count_sparse(totals, run)
+            self._accept(run.last_ms, run.last)
+        return len(runs)
+
+    def _reach_ms(self) -> tuple[int, int]:
+        """How much of its slot an ordinary reading needs before and after it. A total must not span periods."""
+        interval_ms = summed_interval_ms(self._measure, self._timing)
+        inner_ms = interval_ms - interval_ms // STRADDLING_PARTS
+        if self._measure.interval_s:
+            return inner_ms - (interval_ms - interval_ms // 2), inner_ms - interval_ms // 2
+        return 0, max(inner_ms, 1)
+
+    def _accept(self, time_ms: int, value: float) -> None:
+        """Continue from a good reading."""
+        self._value, self._is_latest = value, True
+        self._good_ms = self._booked_ms = time_ms
+        self._expected_until_ms = max(self._expected_until_ms, time_ms + MEMORY_MS)
+
+    def _add_any(self, run: Run) -> None:
         if run.first_ms <= self._resumed_ms:  # a late record may outlast newer ones
             return
         if run.doubt != "retained" or run.first_ms >= self._expected_until_ms:  # it must not end a value
@@ -99,9 +167,7 @@ class Series:
             if slot is not None:
                 self._book_run(self._totals, slot, run)
                 self._count_sparse(self._totals, run)
-        self._value, self._is_latest = run.last, True
-        self._good_ms = self._booked_ms = run.last_ms
-        self._expected_until_ms = max(self._expected_until_ms, run.last_ms + MEMORY_MS)
+        self._accept(run.last_ms, run.last)
 
     def finish(self) -> None:
         """Book the rest of the range."""
@@ -247,9 +313,17 @@ class IntervalSeries(Series):
     It is booked at the centre of the interval. So a late timestamp, or a day of 23 hours, does not change its period.
     """
 
-    def _add(self, run: Run) -> None:
+    def resume(self, run: Run, expired_ms: int) -> None:
+        """See `Series`."""
+        super().resume(self._centred(run), expired_ms)
+
+    def add(self, runs: Sequence[Run]) -> None:
+        """See `Series`."""
+        super().add(list(map(self._centred, runs)))
+
+    def _centred(self, run: Run) -> Run:
         offset_ms = centre_offset_ms(self._measure)
-        super()._add(run._replace(first_ms=run.first_ms + offset_ms, last_ms=run.last_ms + offset_ms))
+        return replace(run, first_ms=run.first_ms + offset_ms, last_ms=run.last_ms + offset_ms)
 
     def _note_skipped(self, run: Run) -> None:
         """The coverage shows it."""

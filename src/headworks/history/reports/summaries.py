@@ -46,7 +46,7 @@ _AGGREGATES: dict[str, str] = {"min": "min", "max": "max", "increase": "max"}  #
 Doubt = Literal["", "uncertain", "repeated", "foreign", "retained"]
 
 
-class Run(NamedTuple):
+class Run(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The values are NaN if the readings are bad, and None if they only have labels.
 
     `inner` is the measure's total within the run, and for a counter its largest step. `rate` is a counter's fastest
