@@ -23,6 +23,10 @@ console:                        # the web console; `console: true` uses the defa
   zone: Europe/Berlin           # display time zone for all users; default: the machine's
   frames: https://wiki.example.com   # origins that may embed the status page, which then needs no login
 
+sql:                            # a read-only endpoint for PostgreSQL clients
+  listen: 127.0.0.1:5433
+  tls:                          # `certificate` and `key`, as in broker.yaml; required beyond loopback
+
 shared_topics: ["*"]            # topics that other local users may access; list built-in topics by name
 
 health:                         # thresholds for `hw health`; `health: off` disables machine monitoring

@@ -135,6 +135,9 @@ class Layout:
     CONSOLE_ADDRESS = "runtime/console/address"  # its listen address
     CONSOLE_SCRATCH = "runtime/console/scratch"  # temporary files of the reports that it computes
     CONSOLE_ACCESS = "runtime/console/access.json"  # its tokens and sessions, as digests
+    SQL_FOLDER = "runtime/sql"  # the SQL endpoint
+    SQL_LOG = "runtime/sql/log"  # its output
+    SQL_SCRATCH = "runtime/sql/scratch"  # temporary files of its queries
 
     LINK_FOLDER = "runtime/link"  # the topic link, which carries records between nodes
     LINK_SETTINGS = "runtime/link/settings.json"  # the node that stores the topics, and the permitted peers

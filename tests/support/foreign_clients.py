@@ -151,6 +151,19 @@ def fetch_franz_gos_tests() -> Journey | None:
     return Journey(("./kgo.test",), folder)
 
 
+def fetch_go_program(module: str, source: Path) -> Path | None:
+    """Build a program that uses one module, and return the executable."""
+    folder = CACHE / module.replace("/", "-")
+    folder.mkdir(parents=True, exist_ok=True)
+    if not (folder / "go.mod").exists():
+        (folder / "go.mod").write_text("module program\n\ngo 1.21\n")
+    if not _fetched(folder, ["go", "get", module]):
+        return None
+    shutil.copy(source, folder)
+    _go(folder, "build", "-o", source.stem, source.name)
+    return folder / source.stem
+
+
 def _go(folder: Path, command: str, *arguments: str) -> None:
     """Build one program at a time: the second finds the packages of the first in Go's cache."""
     environment = {**os.environ, "CGO_ENABLED": "0", "GOGC": "400"}

@@ -57,6 +57,7 @@ ENTRY_POINTS = {
     "headworks/recipes/postgresql/start_patroni.py": "its recipe starts it",
     "headworks/recipes/zookeeper/member.py": "its recipe starts it",
     "headworks/console/relay.py": "`console.https` runs it as a service",
+    "headworks/historian/endpoint/worker.py": "the SQL endpoint starts it",
     "headworks/drivers/testing.py": "the tests of drivers import it",
     "headworks/stage/driver_check.py": "validation starts it",
     "headworks/stage/worker.py": "the first stage starts it",

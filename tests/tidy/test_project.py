@@ -129,6 +129,7 @@ def test_imports_are_declared_dependencies() -> None:
         "clients",
         "bank",
         "cpppo",  # installed apart, for a simulator in its own process
+        *("adbc_driver_postgresql", "pandas", "pyodbc", "sqlalchemy"),  # likewise, as clients of the SQL endpoint
     }
     missing = undeclared({str(path.relative_to(ROOT)): path.read_text() for path in files(".py", under=["tests"])})
     assert {line for line in missing if line.split()[-1] not in own} == set()

@@ -68,6 +68,8 @@ def _uses(home: Path, spec: PlatformSpec | None) -> Iterator[_Use]:
                 yield _Use(file.stem, file.stem, file, host=file.stem)
     if spec is None:
         return
+    if spec.sql is not None and spec.sql.certificate:
+        yield _Use("sql", "the SQL endpoint", Path(spec.sql.certificate))
     for unit in spec.units.values():
         if unit.proxy is not None and unit.proxy.tls and unit.here != ():
             for name in unit.proxy.names:

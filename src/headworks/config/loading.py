@@ -40,6 +40,7 @@ from headworks.config.building.outbound import build_outbound
 from headworks.config.building.policies import time_zone
 from headworks.config.building.proxy import detect_stateful
 from headworks.config.building.reports import build_reports
+from headworks.config.building.sql_endpoint import build_sql
 from headworks.config.building.stages import check_stages, with_commit_interval, with_wiring
 from headworks.config.building.timetables import build_timetable
 from headworks.config.building.topics import build_topics, check_partitions, check_shared_topics
@@ -79,6 +80,7 @@ from headworks.model.specs import (
     Kind,
     OutboundSettings,
     PlatformSpec,
+    SqlSpec,
     TopicSpec,
     UnitSpec,
 )
@@ -206,6 +208,7 @@ class Loading:
         self.zone = "UTC"
         self.console: ConsoleSpec | None = None
         self.broker: BrokerSpec | None = None
+        self.sql: SqlSpec | None = None
         self.streams = self.store = self.values = "embedded"  # set when the main file is read
         self.health = HealthSettings()
         self.alerts = AlertSettings()
@@ -288,7 +291,7 @@ class Loading:
         console = with_relay_url(self.console, spec.units)
         spec = msgspec.structs.replace(spec, console=console, disk_limit_bytes=self.disk_limit, zone=self.zone)
         spec = msgspec.structs.replace(spec, apps_directory=self.apps_directory, broker=self.broker, pools=self.pools)
-        spec = msgspec.structs.replace(spec, outbound=self.outbound, dashboards=self.dashboards)
+        spec = msgspec.structs.replace(spec, outbound=self.outbound, dashboards=self.dashboards, sql=self.sql)
         spec = with_topic_devices(msgspec.structs.replace(spec, shifts=self.shifts, reports=self.reports))
         spec = with_behaviours(msgspec.structs.replace(spec, edition=self.editions[MAIN]))
         spec = msgspec.structs.replace(spec, digest=config_digest(spec))
@@ -365,6 +368,7 @@ class Loading:
             self.alerts = build_alerts(declared, settings.alerts)
             _note_literal_passwords(_mapping(rest.get("backup")).only(["to"]), self.report)
             self.outbound = build_outbound(declared, settings.outbound, self.checks)
+            self.sql = build_sql(declared, settings.sql, self.checks)
             self.console = build_console(declared, settings.console)
             self.shifts = build_timetable(dated, ("shifts",), settings.shifts)
             self.reports = build_reports(dated, settings.reports)

@@ -56,6 +56,8 @@ def platform_extras(platform: PlatformSpec) -> set[str]:
         needed.add("apprise")
     if platform.dashboards and any(map(_has_local_archive, platform.units.values())):  # trends read them
         needed.add("query")
+    if platform.sql is not None:
+        needed.add("query")
     if platform.reports:
         needed.add("reports")
     return needed - {""}

@@ -14,14 +14,13 @@ from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
 from headworks.foundation.addresses import bracket_ipv6
 from headworks.foundation.http_server import HttpServer
+from headworks.foundation.listening import listen_on
 from headworks.home import Layout
-from headworks.native import tcp
 
 LOOPBACK_HOST = "127.0.0.1"
 PORT_FIRST, PORTS = 8470, 500  # a machine's first platform usually gets the first port
 CONNECTIONS_MAX = 1000
 MESSAGE_BYTES_MAX = 4096  # tabs send only short messages
-BACKLOG = 128
 
 
 def listen(home: Path, address: str) -> socket.socket:
@@ -33,32 +32,12 @@ def listen(home: Path, address: str) -> socket.socket:
         host, _, port = address.rpartition(":")
         if not host or not port.isdecimal() or not 0 < int(port) < 65536:
             raise Refused(f"cannot listen on {address!r}", hint="use `listen: HOST:PORT`, such as 127.0.0.1:8470")
-        listener = _bind(host.strip("[]"), int(port))
+        listener = listen_on(host.strip("[]"), int(port), "console")
     else:
         listener = _bind_any(home)
     bound = listener.getsockname()
     host = bracket_ipv6(bound[0])
     files.replace(home / Layout.CONSOLE_ADDRESS, f"{host}:{bound[1]}\n".encode(), durable=True)
-    return listener
-
-
-def _bind(host: str, port: int) -> socket.socket:
-    try:
-        family, kind, _, _, sockaddr = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
-    except OSError as error:
-        raise Refused(f"cannot listen on {host}:{port}: unknown address") from error
-    listener = socket.socket(family, kind)
-    try:
-        tcp.reuse_address(listener)
-        listener.bind(sockaddr)
-        listener.listen(BACKLOG)
-    except OSError as error:
-        listener.close()
-        is_taken = tcp.is_port_taken(error)
-        hint = "the port is in use; choose another with `console: {listen: HOST:PORT}`" if is_taken else ""
-        reason = (error.strerror or str(error)).lower()
-        code = "port_taken" if is_taken else "unavailable"
-        raise Unavailable(f"cannot listen on {host}:{port}: {reason}", hint=hint, code=code) from error
     return listener
 
 
@@ -68,7 +47,7 @@ def _bind_any(home: Path) -> socket.socket:
         previous_port = int((home / Layout.CONSOLE_ADDRESS).read_text(encoding="utf-8").rpartition(":")[2])
     for port in [*([previous_port] if previous_port else []), *range(PORT_FIRST, PORT_FIRST + PORTS)]:
         try:
-            return _bind(LOOPBACK_HOST, port)
+            return listen_on(LOOPBACK_HOST, port, "console")
         except Unavailable as error:
             if error.code != "port_taken":
                 raise

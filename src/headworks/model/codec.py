@@ -39,6 +39,7 @@ from headworks.model.specs import (
     HealthSettings,
     OutboundSettings,
     PlatformSpec,
+    SqlSpec,
     TopicSpec,
     UnitSpec,
 )
@@ -69,6 +70,7 @@ class AppliedConfig(msgspec.Struct, frozen=True):
     edition: int = 1
     shifts: tuple[ShiftSpec, ...] = ()
     reports: tuple[ReportSpec, ...] = ()
+    sql: SqlSpec | None = None
 
 
 def _platform_settings(source: AppliedConfig | PlatformSpec) -> dict[str, Any]:

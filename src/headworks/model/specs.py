@@ -445,6 +445,14 @@ class BrokerSpec(msgspec.Struct, frozen=True):
     local_login: bool = False
 
 
+class SqlSpec(msgspec.Struct, frozen=True):
+    """The read-only SQL endpoint. `listen` is HOST:PORT. With the paths of a certificate and key, it requires TLS."""
+
+    listen: str
+    certificate: str = ""
+    key: str = ""
+
+
 class HealthSettings(msgspec.Struct, frozen=True):
     """The thresholds at which the machine is degraded (`core/health/`). Ratios range from 0 to 1."""
 
@@ -519,6 +527,7 @@ class PlatformSpec(msgspec.Struct, frozen=True):
     edition: Annotated[int, Since("0.5.0", restarts=False, ignorable=False)] = 1
     shifts: Annotated[tuple[ShiftSpec, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
     reports: Annotated[tuple[ReportSpec, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
+    sql: Annotated[SqlSpec | None, Since("0.6.0", restarts=False, ignorable=True)] = None
 
     def service_of(self, unit: UnitSpec) -> UnitSpec | None:
         """The main unit of the recipe that defines this unit. Companions are named `SERVICE-SUFFIX`."""

@@ -47,6 +47,7 @@ from headworks.system.processes.declared_topics import DeclaredTopics
 from headworks.system.processes.dropped_archives import DroppedArchives
 from headworks.system.processes.image_keeper import ImageKeeper
 from headworks.system.processes.release_repair import ReleaseRepair
+from headworks.system.processes.sql_endpoint import SqlEndpoint
 from headworks.system.proxy.reconciler import ProxyReconciler
 from headworks.system.runs.data_directories import DataDirectories
 from headworks.system.runs.effects import EffectRunner
@@ -103,7 +104,6 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
     api_sockets = ApiSockets(installation)
     boot_connection.on_seen.append(api_sockets.boot_seen)
     closing.callback(api_sockets.close)
-    topics = DeclaredTopics(home, controller, broker)
     nodes = Nodes(str(home), store, controller, boot_connection)
     nodes.own_status = OwnStatus(unit_data.stage_targets, unit_data.devices.digest)
     return SystemContext(
@@ -120,13 +120,14 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
         unit_data,
         installation,
         broker,
-        topics,
+        DeclaredTopics(home, controller, broker),
         api_sockets,
         Console(str(home), controller, boot_connection),
         version,
         nodes,
         NodeTopics(str(home), nodes, broker, boot_connection),
         ProxyReconciler(home, controller, boot_connection, nodes, log_subscriptions.output),
+        SqlEndpoint(home, controller, boot_connection),
         startup_configs=[],
     )
 
@@ -190,6 +191,7 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         context.boot_connection.follow(),
         context.broker.process.follow(),
         context.console.process.follow(),
+        context.sql.process.follow(),
         context.proxy.follow(),
         images.follow(),
         *releases,

@@ -15,6 +15,7 @@ from headworks.system.loop.state_store import StateStore
 from headworks.system.processes.broker import Broker
 from headworks.system.processes.console import Console
 from headworks.system.processes.declared_topics import DeclaredTopics
+from headworks.system.processes.sql_endpoint import SqlEndpoint
 from headworks.system.proxy.reconciler import ProxyReconciler
 from headworks.system.requests.new_config import StartupConfig
 from headworks.system.runs.log_subscriptions import LogSubscriptions
@@ -48,4 +49,5 @@ class SystemContext(Struct, frozen=True):
     nodes: Nodes
     node_topics: NodeTopics
     proxy: ProxyReconciler
+    sql: SqlEndpoint
     startup_configs: list[StartupConfig]

@@ -53,6 +53,10 @@
   at: broker.users.u
   file: {broker: *broker}
   set: {password: "${secret:b}", read: u, write: u, groups: g, write_rate: 1MB, read_rate: 1MB}
+- section: SqlEndpoint
+  at: sql
+  with: {listen: "127.0.0.1:5433"}
+  set: {listen: "127.0.0.1:5434", tls: {certificate: a.pem, key: a.key}}
 - section: Console
   at: console
   with: {listen: "127.0.0.1:8000"}

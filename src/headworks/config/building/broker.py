@@ -45,7 +45,7 @@ def build_broker(declared: Declared, settings: Broker | None, streams: str, chec
         elif text and (problem := server_problem(text)):
             declared.refuse(("broker", name), *problem)
     _check_parts(declared, settings)
-    certificate, key = _tls(declared, settings.tls, checks)
+    certificate, key = listener_tls(declared, "broker", settings.tls, checks)
     users = {name: _user(declared, name, user, checks) for name, user in settings.users.items()}
     return BrokerSpec(users, settings.listen, settings.address, certificate, key, settings.local_login)
 
@@ -84,11 +84,11 @@ def _user(declared: Declared, name: str, settings: BrokerUser, checks: Checks) -
     )
 
 
-def _tls(declared: Declared, tls: ListenerTls | None, checks: Checks) -> tuple[str, str]:
-    """The absolute paths of certificate and key."""
+def listener_tls(declared: Declared, section: str, tls: ListenerTls | None, checks: Checks) -> tuple[str, str]:
+    """The absolute paths of the certificate and key in a top-level section."""
     if tls is None:
         return "", ""
-    key_path = ("broker", "tls")
+    key_path = (section, "tls")
     certificate, key = (
         os.path.normpath(os.path.join(declared.folder(*key_path, name), getattr(tls, name)))
         for name in ("certificate", "key")
@@ -100,14 +100,14 @@ def _tls(declared: Declared, tls: ListenerTls | None, checks: Checks) -> tuple[s
         for problem in file_problems:
             declared.refuse((*key_path, name), *problem)
     if not any(problems.values()):
-        _check_certificate(declared, certificate, key)
+        _check_certificate(declared, section, certificate, key)
     return certificate, key
 
 
-def _check_certificate(declared: Declared, certificate: str, key: str) -> None:
+def _check_certificate(declared: Declared, section: str, certificate: str, key: str) -> None:
     from headworks.streams.certificate import valid_until  # it loads OpenSSL, which few platforms need here
 
-    path = ("broker", "tls", "certificate")
+    path = (section, "tls", "certificate")
     try:
         days = (valid_until(certificate, key) - time.time()) / (24 * 3600)
     except Refused as error:

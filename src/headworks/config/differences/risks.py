@@ -177,7 +177,8 @@ _RULES = (
     _Rule(rf"{_UNIT}(from|to)|engines\.(store|values)", _loses_encryption, "protection", "connects without TLS"),
     _Rule(rf"{_PROXY}(strict|rate_limit)|broker(\.local_login)?|engines\.streams\.sasl\.mechanism", _is_unset,
           "protection", "removes an access restriction"),
-    _Rule(rf"(console|broker)\.listen|{_PROXY}listen\.host", _is_exposed, "protection", "is open to other machines"),
+    _Rule(rf"(console|broker|sql)\.listen|{_PROXY}listen\.host", _is_exposed, "protection",
+          "is open to other machines"),
     _Rule(
         rf"shared_topics|broker\.users\..+\.(read|write|groups)|console\.(frames|proxy\.(addresses|operators))"
         rf"|{_UNIT}access\.(read|write|services)",

@@ -64,6 +64,7 @@ _KEYS: dict[str, dict[str, str]] = {
     },
     "TopicSchema": {"text": "file"},
     "BrokerSpec": {"certificate": "tls.certificate", "key": "tls.key"},
+    "SqlSpec": {"certificate": "tls.certificate", "key": "tls.key"},
     "ClusterConnection": {
         **{key: f"tls.{key}" for key in ("ca", "certificate", "key", "key_password", "check_host")},
         **{key: f"sasl.{key}" for key in ("mechanism", "username", "password")},

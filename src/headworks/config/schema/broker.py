@@ -11,7 +11,7 @@ from headworks.config.schema.section import Section, one_or_many
 
 
 class ListenerTls(Section):
-    """The certificate that the broker presents to remote clients."""
+    """The certificate that a listener presents to remote clients."""
 
     certificate: Constant = Field(description="PEM file with the certificate chain for the host name that clients use.")
     key: Constant = Field(description="PEM file with the unencrypted private key.")

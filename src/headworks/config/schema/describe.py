@@ -52,6 +52,7 @@ from headworks.config.schema.platform import Application, Engines, MachineHealth
 from headworks.config.schema.proxy import AcmeSettings, HttpProxy
 from headworks.config.schema.reports import ReportMeasure, ReportSettings, WeeklyHours
 from headworks.config.schema.section import NESTED, Section
+from headworks.config.schema.sql_endpoint import SqlEndpoint
 from headworks.config.schema.stages import Stage, StageState
 from headworks.config.schema.streams import Sasl, Streams, Tls
 from headworks.config.schema.topics import RecordSchema, Retention, Topic
@@ -366,7 +367,7 @@ def page() -> str:
         ("`health`", MachineHealth, None), ("`alerts`", Alerts, None), ("`alerts.rules.*`", AlertRule, None),
         ("`alerts.routes`", NotificationRoute, None),
         ("`backup`", Backup, None), ("`outbound`", OutboundConnections, None),
-        ("`console`", Console, None), ("`console.proxy`", Proxy, None),
+        ("`console`", Console, None), ("`console.proxy`", Proxy, None), ("`sql`", SqlEndpoint, None),
         ("`dashboards.*`", Dashboard, None), ("`dashboards.*.panels`", DashboardPanel, None),
         ("`dashboards.*.panels.compare`", ComparedField, None),
         ("`reports.*`", ReportSettings, None), ("`reports.*.measures.*`", ReportMeasure, None),

@@ -39,6 +39,7 @@ from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.outbound import OutboundConnections
 from headworks.config.schema.reports import ReportSettings, Timetable
 from headworks.config.schema.section import Section, one_or_many
+from headworks.config.schema.sql_endpoint import SqlEndpoint
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.streams import AnyStreams, Streams
 from headworks.config.schema.topics import Topic
@@ -185,6 +186,9 @@ class Platform(ConfigFile):
         default=None,
         description="Start the web console with the platform: `true`, `HOST:PORT`, or a map. Default: started on "
         "demand by `hw console`.",
+    )
+    sql: Annotated[SqlEndpoint | None, StoredIn(PlatformSpec, "sql")] = Field(
+        default=None, description="A read-only SQL endpoint for Grafana and other PostgreSQL clients. Default: off."
     )
     dashboards: Annotated[dict[str, Dashboard], StoredIn(PlatformSpec, "dashboards")] = Field(
         default={}, description="Up to 50 pages of values and trends in the web console."

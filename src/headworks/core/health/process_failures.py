@@ -22,6 +22,7 @@ SERIES_GAP_S = 3600.0  # a series of crashes ends after this time without one
 HANG_LISTED_S = 60.0
 OWN_NAMES = {
     "worker": "a stage worker",
+    "sql": "the SQL endpoint",
     "collector": "the log collector",
     "nginx": "the nginx for published ports",
     "edge": "the outer nginx of the proxy",

@@ -7,6 +7,7 @@ tables.py      resolves table names, and provides each table as local Parquet fi
 listing.py     lists the tables and their columns
 platform_tables.py  the signals, their current values and the alarm history
 resampled.py   the table function `resample`
+macros.py      PostgreSQL's date functions, such as `to_char`
 conversion.py  converts the records of a topic, which `history/topic_chunks.py` reads
 cache.py       stores converted records for later queries
 

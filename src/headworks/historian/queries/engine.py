@@ -18,11 +18,11 @@ import pyarrow as pa
 from headworks.errors import Error, Refused
 from headworks.foundation.sizes import size
 from headworks.historian.queries.limits import Limits, deadline
+from headworks.historian.queries.macros import expand_macros
 from headworks.historian.queries.narrowing import narrowed
 from headworks.historian.queries.resampled import FUNCTION, replace_calls, request_of
 from headworks.historian.queries.scan import (
     ALL_TIME,
-    TableName,
     expressions,
     select_of,
     statement_of,
@@ -40,6 +40,7 @@ FETCH_ROWS = 2048
 TIME_MS_MAX = 9 * 10**15  # DuckDB counts microseconds in 64 bits
 NESTED = ("list", "array", "struct", "map")
 _ORDERING = dict.fromkeys(("min", "max", "median"), 0) | dict.fromkeys(("arg_min", "arg_max", "min_by", "max_by"), 1)
+CLIENT_SCHEMA = "client"  # has the tables that a `ClientSession` creates
 Guard = Callable[[str], None]
 _UTC = PlatformZone()
 _SETTINGS = ("autoinstall_known_extensions", "autoload_known_extensions")
@@ -54,6 +55,14 @@ class Result(NamedTuple):
     warnings: list[str]
 
 
+class ClientSession(NamedTuple):
+    """What the SQL endpoint adds to a query. `rewrite` changes the syntax tree before anything else reads it."""
+
+    rewrite: Callable[[duckdb.DuckDBPyConnection, Any], None]
+    zone_name: str
+    only_describes: bool = False  # the result then has no rows
+
+
 def run(
     sql: str,
     catalog: TableCatalog,
@@ -64,6 +73,7 @@ def run(
     zone: PlatformZone = _UTC,
     limits: Limits | None = None,
     on_last_row: Callable[[], None] = lambda: None,
+    session: ClientSession | None = None,
 ) -> None:
     """Pass the result to `consume`, which must read all rows before it prints any, because reading can still fail.
 
@@ -71,6 +81,8 @@ def run(
     With a `guard`, which must accept the topic or stage of each table, the statement can open no other files.
     """
     catalog.edition = zone.edition
+    if session is not None and not (zone.is_ignored and session.zone_name == "UTC"):
+        zone = PlatformZone(session.zone_name, edition=2)
     with ExitStack() as running:
         running.callback(on_last_row)
         running.callback(catalog.close)
@@ -79,7 +91,7 @@ def run(
 
         def attempt(*, may_narrow: bool) -> None:
             with _session(catalog, memory, zone, limits) as database:
-                result = _result(database, sql, catalog, zone, may_narrow=may_narrow, guard=guard)
+                result = _result(database, sql, catalog, zone, may_narrow=may_narrow, guard=guard, session=session)
                 rows = _bounded(result.rows, limits.disk_bytes_in(catalog.scratch)) if limits else result.rows
                 consume(result._replace(rows=chain(rows, _calling(running.close))))
 
@@ -163,17 +175,26 @@ def _result(
     *,
     may_narrow: bool,
     guard: Guard | None,
+    session: ClientSession | None,
 ) -> Result:
     if re.search("[\ud800-\udfff]", sql):
         raise Refused("cannot run the query: it is not valid UTF-8", hint="check the encoding of your terminal")
     tree = _parse(database, sql)
+    if session is not None:
+        original = statement_of(database, tree)
+        session.rewrite(database, tree)
+        if (rewritten := statement_of(database, tree)) != original:
+            sql, tree = rewritten, _parse(database, rewritten)
+    if expand_macros(database, tree):
+        sql = statement_of(database, tree)
     if calls := replace_calls(database, tree):
         sql = statement_of(database, tree)
     scans = narrowed(database, tree, catalog.scan)
     for name, arguments in calls.items():
         catalog.resampled[name] = request_of(arguments, scans.pop((FUNCTION, name), catalog.scan).period)
     catalog.narrowed = scans if may_narrow else {}
-    tables = dict.fromkeys(_table_names(tree, frozenset()))
+    names = map(table_name, table_references(tree))
+    tables = dict.fromkeys(name for name in names if session is None or name[0] != CLIENT_SCHEMA)
     catalog.used = used_names(tree)
     if guard is not None:
         for source in (source for table in tables for source in catalog.sources_of(*table)):
@@ -185,10 +206,12 @@ def _result(
         database.execute(f"set allowed_paths = [{', '.join(paths)}]")
         database.execute("set enable_external_access = false; set lock_configuration = true")
     relation = database.sql(sql)
+    types: list[str] = [column.id for column in relation.types]
+    if session is not None and session.only_describes:
+        return Result(relation.columns, types, iter(()), catalog.warnings)
     _warn_of_string_order(database, catalog, tree, views)
     if warning := zone_warning(database, tree, views, zone):
         catalog.warn(warning)
-    types: list[str] = [column.id for column in relation.types]
     casts = [f"{'to_json' * (kind in NESTED)}(#{index})::varchar" for index, kind in enumerate(types, 1)]
     texts = database.execute(f"select {', '.join(casts)} from query(?)", [sql])
     rows = chain.from_iterable(iter(lambda: texts.fetchmany(FETCH_ROWS), []))
@@ -222,20 +245,20 @@ def _parse(database: duckdb.DuckDBPyConnection, sql: str) -> Any:
     return tree
 
 
-def _table_names(node: Any, ctes: frozenset[str]) -> Iterator[TableName]:
-    """The schema and name of each table in a syntax tree, except the common table expressions in scope."""
+def table_references(node: Any, ctes: frozenset[str] = frozenset()) -> Iterator[Any]:
+    """The references to tables in a syntax tree, except those to the common table expressions in scope."""
     if isinstance(node, list):
         for child in node:
-            yield from _table_names(child, ctes)
+            yield from table_references(child, ctes)
     elif isinstance(node, dict):
         for entry in node.get("cte_map", {}).get("map", ()):
-            yield from _table_names(entry["value"], ctes)
+            yield from table_references(entry["value"], ctes)
             ctes |= {entry["key"].lower()}
         if "cte_name" in node:  # recursive
             ctes |= {node["cte_name"].lower()}
         if node.get("type") == "BASE_TABLE" and (node["schema_name"] or node["table_name"].lower() not in ctes):
-            yield table_name(node)
-        yield from _table_names([child for key, child in node.items() if key != "cte_map"], ctes)
+            yield node
+        yield from table_references([child for key, child in node.items() if key != "cte_map"], ctes)
 
 
 def _create_view(

@@ -28,7 +28,7 @@ _PROCESS_FILES = frozenset(
         Layout.STAGE_WORKERS, Layout.REDO_LOG,
         Layout.SESSIONS_FOLDER, Layout.PROXY_FOLDER, Layout.RESTORED_START, *STORE_FILES,
         Layout.BROKER_SOCKET, Layout.LINK_FOLDER, Layout.INSTALLATION, Layout.DISK_RESERVE, Layout.QUERY_CACHE,
-        Layout.QUERY_SLOTS, Layout.OFFSITE, Layout.PENDING_CHANGES,
+        Layout.QUERY_SLOTS, Layout.OFFSITE, Layout.PENDING_CHANGES, Layout.SQL_FOLDER,
         *(
             f"{folder}/{name}"
             for folder in (Layout.SYSTEM_FOLDER, Layout.BROKER_FOLDER, Layout.CONSOLE_FOLDER)

@@ -28,7 +28,7 @@ CACHE_SWEEP_TURNS = 12  # once an hour
 PACKAGE_SWEEP_TURNS = 288  # once a day
 LOG_BYTES_MAX = 1 << 20
 LOGS = (
-    *(Layout.BOOT_LOG, Layout.SYSTEM_LOG, Layout.BROKER_LOG, Layout.CONSOLE_LOG),
+    *(Layout.BOOT_LOG, Layout.SYSTEM_LOG, Layout.BROKER_LOG, Layout.CONSOLE_LOG, Layout.SQL_LOG),
     *(f"{directory}/log" for directory in (Layout.LINK_FOLDER, Layout.NGINX_FOLDER)),
     *(f"{directory}/*/log" for directory in (Layout.PROXY_FOLDER, Layout.DEPLOYMENTS, Layout.SESSIONS_FOLDER)),
 )

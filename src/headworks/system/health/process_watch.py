@@ -4,7 +4,7 @@
     system                       heartbeats to boot              boot
     boot                         responses to this module        this module
     log collector                responses to boot's pings       boot, which pings at this module's request
-    broker, link, console        heartbeats to boot              `processes/own_process.py`
+    broker, link, console, sql   heartbeats to boot              `processes/own_process.py`
     nginx                        responses to a request          the same
     stages and their worker      heartbeats to boot              the loop, as for a unit with `watchdog:`
     provisioned servers          their recipe's health check     the loop

@@ -209,6 +209,7 @@ class ConditionSurvey:
             "off-site-backups": lambda: offsite_conditions(home, offsite, timeline_of(home).now()) if offsite else (),
             "certificates": lambda: certificate_conditions(home, spec, now),
             "extras": lambda: extra_conditions(home, spec),
+            "sql-endpoint": context.sql.conditions,
             "replica-queries": lambda: replica_conditions(home, spec.units if spec is not None else {}),
             "output-files": lambda: self._deleted_output.examine(state, time.monotonic()),
             "procedures": lambda: procedure_conditions(home),
