@@ -40,6 +40,7 @@ reports: {{energy: {{topic: readings, hold: 5m, measures: {{kwh: {{increase: kwh
 FILES = {  # that fragments mention without showing them
     "ca.pem": authority("manual")["certificate"],
     "holidays.txt": "2026-12-25 Christmas Day\n",
+    "roster.csv": "day,shift,crew\n2026-03-02,early,A\n",
     "stations.csv": "name,host,station,high\npump-1,10.0.0.1,box-1,3\n",
     "tariffs.csv": "code,price\nA,0.3\n",
 }

@@ -35,6 +35,11 @@ reports:
     measures: {kwh: {increase: kwh, unit: kWh}}
     to: "smtp://127.0.0.1:%d?to=a@example.org,b@example.org"
   used: {topic: readings, keys: "utility*", measures: {kwh: {sum: used}}}
+  compared:
+    topic: readings
+    keys: m1
+    hold: 2d
+    measures: {kwh: {increase: kwh}, before: {previous: kwh}, change: {formula: kwh - before}}
   chatter: {topic: logs, hold: forever, measures: {lines: {count: key}}}
 tasks:
   monthly: {command: [hw, report, energy, --last, month, --send], trigger: {cron: 0 7 1 * *}}
@@ -102,6 +107,11 @@ def test_every_outlet_has_the_same_cells(plant):
     assert [tuple(row[3:5]) for row in rows] == expected
     queried = here.hw("query", "select kwh, coverage from reports.energy", *RANGE, "--json").good().json
     assert [tuple(row.values()) for row in queried["rows"]] == expected and "2 of 3 rows" in queried["warnings"][0]
+
+
+def test_a_query_compares_with_a_period_before_its_range(plant):
+    statement = "select before, change from reports.compared where time = '2026-03-29 00:00+01'"
+    assert plant[0].hw("query", statement, *RANGE, "--json").good().json["rows"] == [{"before": 24, "change": -1}]
 
 
 def test_a_load_keeps_outages_and_records_its_interval(plant):

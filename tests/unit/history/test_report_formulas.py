@@ -186,6 +186,17 @@ def test_the_counterpart_of_a_range(lag, per, times, expected):
     assert counterparts(lag, per, *times)[1] == expected
 
 
+def test_a_short_shift_is_compared_with_one_of_the_same_hours(tmp_path):
+    hours = '[{days: Mo-Th, start: "06:00", stop: "14:00"}, {days: Fr, start: "06:00", stop: "11:00"}]'
+    text = PLATFORM.replace('"06:00", late: "14:00", night: "22:00"', hours)
+    text = text.replace("SETTINGS", "per: shift, measures: {kwh: {integral: kw}, before: {previous: kwh}}")
+    platform = loaded_from(tmp_path, text).spec
+    calendar = Calendar(BERLIN, platform.shifts)
+    starts = calendar.starts("shift", range(local("2026-03-13 06:00"), local("2026-03-13 07:00")))
+    earlier = Comparison("previous", "shift", calendar, starts, local("2027-01-01")).of_range()
+    assert earlier[:2] == (local("2026-03-06 06:00"), local("2026-03-06 11:00"))
+
+
 def test_days_keep_their_date_around_a_leap_day():
     periods, _ = counterparts("previous_year", "day", "2028-02-28", "2028-03-02")
     assert periods == ["2027-02-28 to 2027-03-01", None, "2027-03-01 to 2027-03-02"]

@@ -26,8 +26,9 @@ from headworks.history.reports.periods import Calendar
 from headworks.history.reports.table import Column, Row, Table
 from headworks.model.history.reports import SHIFT, period_minutes
 
-GROUPS_MAX, CHART_GROUPS_MAX, PERIODS_MAX, ROWS_MAX, NOTES_MAX = 15, 12, 31, 50, 8
-LEGEND = f"{MARK} Incomplete or guessed, like an orange bar. Coverage is the share of the time with valid readings."
+ROWS_MAX, PERIODS_MAX, NOTES_MAX = 50, 31, 8
+GROUPS_MAX, CHART_GROUPS_MAX = 15, 12  # that are picked from too many
+LEGEND = f"Values with {MARK} and orange bars are incomplete or guessed. Coverage is the share of time with readings."
 ACCENT, EARLIER, WARNING, MUTED, FAINT = "#1F4E79", "#B4BFCC", "#E8A33D", "#595959", "#E3E7EC"
 _POSITIONS = ("mean", "min", "max", "last")  # a percentage of a temperature means nothing
 _LABELS = {"year": "%Y", "month": "%b %Y", "week": "%d %b", "day": "%d %b"}
@@ -182,7 +183,7 @@ class _Builder:
         table = self._own.groups
         if len(table.rows) < 2:
             return None
-        rows = self._largest(GROUPS_MAX)
+        rows = table.rows if len(table.rows) <= ROWS_MAX else self._largest(GROUPS_MAX)
         labels = [readable_heading(column) for column in _label_columns(table)]
         title = f"By {' and '.join(labels).lower()}"
         if len(rows) < len(table.rows):
@@ -292,6 +293,8 @@ def _period_labels(per: str, starts: Sequence[datetime]) -> list[str]:
     """Omit what all of them have in common."""
     first, last = starts[0], starts[-1]
     pattern = _LABELS.get(per, "%H:%M" if first.date() == last.date() else "%d %b %H:%M")
+    if per == "month" and first.year == last.year:
+        pattern = "%b"
     if per == "day" and (first.year, first.month) == (last.year, last.month):
         return [str(start.day) for start in starts]
     return [f"{start:{pattern}}" for start in starts]

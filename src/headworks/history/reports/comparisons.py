@@ -7,8 +7,8 @@ compared with as much of the earlier one.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Sequence
-from datetime import date, timedelta
+from collections.abc import Mapping, Sequence
+from datetime import date, time, timedelta
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -81,22 +81,29 @@ class Comparison:
             exists = not move.months or own.day == other.day
             if period_minutes(self._per):
                 exists &= own.time() == other.time()  # the clock skipped it
-            exists &= names.get(period.start) == names.get(start_ms)
+            if self._per == SHIFT:
+                exists &= self._shift_of(period, names) == self._shift_of(range(start_ms, end_ms), names)
             counterparts[period.start] = self._counterpart(period, start_ms, end_ms, move) if exists else None
         return counterparts
 
     def _previous_shifts(self, periods: Sequence[range]) -> dict[int, Counterpart | None]:
-        """Shifts can differ in length, so each is compared with the previous one of its name."""
+        """Shifts can differ in length, so each is compared with the previous one with its name and hours."""
         calendar, first_ms = self._calendar, periods[0].start
         starts = [*calendar.starts(SHIFT, range(first_ms - SHIFT_LOOKBACK_MS, first_ms))[:-1], *self._starts]
         names = calendar.shift_names(range(starts[0], starts[-1]))
-        latest, counterparts = dict[str | None, range](), dict[int, Counterpart | None]()
+        latest, counterparts = dict[object, range](), dict[int, Counterpart | None]()
         for period in (range(start_ms, end_ms) for start_ms, end_ms in pairwise(starts)):
-            before, latest[names.get(period.start)] = latest.get(names.get(period.start)), period
+            shift = self._shift_of(period, names)
+            before = latest.get(shift)
+            latest[shift] = period
             if before and period.start >= first_ms:
                 move = _Move(length_ms=period.start - before.start)
                 counterparts[period.start] = self._counterpart(period, before.start, before.stop, move)
         return counterparts
+
+    def _shift_of(self, period: range, names: Mapping[int, str]) -> tuple[str | None, time, time]:
+        start, end = self._calendar.local(period.start), self._calendar.local(period.stop)
+        return names.get(period.start), start.time(), end.time()
 
     def _counterpart(self, span: range, start_ms: int, end_ms: int, move: _Move) -> Counterpart | None:
         cut_ms = min(self._moved(self._now_ms, move), end_ms) if self._now_ms < span.stop else end_ms

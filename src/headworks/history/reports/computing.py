@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
+from headworks.errors import Refused
 from headworks.history.database import RowDatabase
 from headworks.history.reports.comparisons import Comparison, Counterpart
 from headworks.history.reports.figures import ROWS, TOTALS, Earlier, Evaluation, Source
@@ -64,7 +65,11 @@ def compute(
     per = chart_period(report.per, calendar, starts)
     overviews = [overview_of(report, evaluation, calendar, range(starts[0], min(starts[-1], now_ms)), per)]
     if report.compare != "none" and (before := ranges.comparison(report.compare, starts).of_range()):
-        source = yield from ranges.source(before)
+        try:
+            source = yield from ranges.source(before)
+        except Refused as error:  # only the summary needs it
+            warnings.append(f"the summary has no comparison, because for the earlier range {error.message}")
+            return result._replace(overviews=overviews)
         span = range(before.start_ms, before.cut_ms)
         overviews.append(overview_of(report.uncompared, source.evaluation, calendar, span, per))
     return result._replace(overviews=overviews)
