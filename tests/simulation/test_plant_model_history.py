@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
+from datetime import timedelta
 
 import pytest
 from msgspec.structs import replace
 
 from headworks.connector_api.lists.device_lists import pack
-from headworks.model.history.reports import MeasureSpec, ReportSpec
+from headworks.model.history.reports import MeasureSpec, PriceSpec, ReportSpec, ShiftSpec
+from headworks.schedules.calendar import Calendar, weekdays
 from support.plant_model.history import TOPIC, Collector, cells_by_key, declares_interval, key_of, record_of, result_of
-from support.plant_model.plant import epoch_ms, generate
+from support.plant_model.plant import ORIGIN, epoch_ms, generate
 from support.reports import objects
 from support.sizes import seeds, size
 
@@ -27,6 +29,28 @@ DERIVED = (
     MeasureSpec("share", "formula", "first / area", 0.0),
     MeasureSpec("before", "previous", "others", 0.0),
 )
+# The plant starts on a Monday at 06:00, which is minute 360. `tariff_at` has the same in its own terms.
+MONDAY, PEAK_S = ORIGIN.date(), 120
+SHIFTS = (
+    ShiftSpec("weekend", 22 * 60, 8 * 60 + 4, weekdays("Su")),
+    ShiftSpec("holiday", 366, 60, weekdays("Mo-Fr") - Calendar(added=frozenset([MONDAY]))),
+    ShiftSpec("early", 368, 60, weekdays("Mo-Fr")),
+    ShiftSpec("other", 0, 1440),
+)
+BANDS = (ShiftSpec("low", 362), ShiftSpec("high", 370), ShiftSpec("low", 374))
+PRICES = tuple(
+    PriceSpec(MONDAY - timedelta(days), band, amount)
+    for days, band, amount in [(1, "", 2.0), (0, "low", 3.0), (0, "high", 5.0)]
+)
+BILLED = (INFERRED, replace(INFERRED, name="cost", prices=PRICES), replace(INFERRED, name="peak", peak_s=PEAK_S))
+
+
+def tariff_at(time_s):
+    """The shift, the band and the price. The report's day, and with it the new prices, begins at 06:11."""
+    minute = time_s // 60
+    band = "high" if 10 <= minute < 14 else "low"
+    shift = "weekend" if minute < 4 else "other" if minute < 8 else "early"
+    return shift, band, 2 if minute < 11 else {"low": 3, "high": 5}[band]
 
 
 @pytest.mark.parametrize("first", [*SEEDS[::BATCH], *PAST_FAULTS])
@@ -72,6 +96,51 @@ def test_formulas_and_comparisons_are_true_or_marked():
                     assert limits[0] - 1e-6 <= cell[name] <= limits[1] + 1e-6, (name, cell)
                     trusted[name] += 1
     assert min(trusted[name] for name in ("others", "share", "before")) > len(plants) / 3
+
+
+def test_bands_costs_and_peaks_are_true_or_marked():
+    """Each plant is a group, so its peak is coincident."""
+    plants = [generate(seed, DURATION_S) for seed in SEEDS[: size("PLANT_SEEDS", 168, gate=BATCH)]]
+    records = [record_of(plant, item) for plant in plants for item in plant.records if item.stored_s <= DURATION_S]
+    sources = [source for plant in plants for source in Collector(plant).run_until(DURATION_S)]
+    by_seed = {str(plant.seed): plant for plant in plants}
+    keys = [
+        {"name": key_of(plant, item.key), "seed": seed} for seed, plant in by_seed.items() for item in plant.devices
+    ]
+    settings = {"by": ("seed", "shift", "band"), "listed": pack(keys), "bands": BANDS, "day_starts_minute": 371}
+    report = ReportSpec("r", "r", TOPIC, BILLED, per="total", **settings)
+    cells = result_of(report, records, sources, 0, DURATION_S, shifts=SHIFTS).cells
+    minutes, trusted = defaultdict(list), Counter()
+    for start_s in range(0, DURATION_S, CELL_S):
+        minutes[tariff_at(start_s)[:2]].append(start_s)
+    assert len(cells.rows) == len(plants) * len(minutes)
+    for row, cell in zip(cells.rows, objects(cells), strict=True):
+        plant, starts_s = by_seed[cell["seed"]], minutes[cell["shift"], cell["band"]]
+        if any(is_undetectable(plant, device, start_s) for device in plant.devices for start_s in starts_s):
+            continue
+        for name in ("area", "cost", "peak"):
+            if not cells.doubt_about(cells.position(name))(row):
+                assert_billed(plant, starts_s, cell, name)
+                trusted[name] += 1
+    assert min(trusted[measure.name] for measure in BILLED) > len(plants) / 3
+
+
+def assert_billed(plant, starts_s, cell, name):
+    def load(start_s, length_s):
+        """The plant's true area, and its sampling error."""
+        seconds = range(start_s, start_s + length_s)
+        truth = sum(device.value_at(time_s) for device in plant.devices for time_s in seconds)
+        return truth, sum(sampling_error(plant, device, seconds) for device in plant.devices) + 1e-6
+
+    if name == "peak":
+        loads = {start_s: load(start_s, PEAK_S) for start_s in starts_s if start_s % PEAK_S == 0}
+        truth, error = loads[(cell["peak_time"] - epoch_ms(0)) // 1000]
+        assert cell["peak"] * PEAK_S == pytest.approx(truth, abs=error), cell
+        assert cell["peak"] * PEAK_S >= max(truth - error for truth, error in loads.values()), cell
+        return
+    parts = [(tariff_at(start_s)[2] if name == "cost" else 1, *load(start_s, CELL_S)) for start_s in starts_s]
+    truth, error = (sum(part[0] * part[index] for part in parts) for index in (1, 2))
+    assert cell[name] == pytest.approx(truth, abs=error), (name, cell)
 
 
 def true_limits(plant, start_s, end_s, now_s):

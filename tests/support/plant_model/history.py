@@ -174,8 +174,8 @@ def cells_by_key(records, sources, measures, until_s, edition=2):
     return cells
 
 
-def result_of(report, records, sources, from_s, until_s, *, edition=2):
-    calendar = Calendar(UTC)
+def result_of(report, records, sources, from_s, until_s, *, edition=2, shifts=()):
+    calendar = Calendar(UTC, shifts, report.day_starts_minute)
     starts = calendar.starts(report.per, range(epoch_ms(from_s), epoch_ms(until_s)))
     with tempfile.TemporaryDirectory() as scratch:
         pq.write_table(Columns(pa.schema([]), edition).table(records), path := Path(scratch, "records"))

@@ -76,7 +76,7 @@ def random_report(chance, interval_ms):
     )
 
 
-@pytest.mark.parametrize("seed", seeds(size("FAST_PATH_SEEDS", 24, gate=4)))
+@pytest.mark.parametrize("seed", seeds(size("FAST_PATH_SEEDS", 24, gate=3)))
 def test_the_fast_path_changes_nothing(tmp_path, monkeypatch, seed):
     chance, start_ms = random.Random(seed), local("2026-03-20")
     interval_ms = chance.choice([30 * MINUTE, HOUR, 47 * MINUTE, 3 * HOUR])

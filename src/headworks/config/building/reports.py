@@ -213,6 +213,10 @@ def _peak(
     if (named := measures.get(measures[name].expression.strip())) and named.is_derived:
         hint = "name a measure that reads a counter or a rate; a formula has no values within a period"
         declared.refuse((*path, "peak"), f"`{named.name}` cannot have a peak", hint)
+    for other, settings in report.measures.items() if measure is measures[name] else ():
+        if measure.expression in (settings.increase, settings.sum) and settings.key == measure.key:
+            hint = f"name its measure: `peak: {other}`"
+            declared.refuse((*path, "peak"), f"`{measure.expression[:64]}` is an amount, not a rate", hint)
     if not (over_s >= 60 and over_s % 60 == 0 and DAY_S % over_s == 0):
         declared.refuse((*path, "over"), "a peak needs minutes that divide a day", "write `over: 15m`")
     elif measure.interval_s and over_s % measure.interval_s:
@@ -233,8 +237,9 @@ def _cost(
         hint = "name a measure that adds up, as in `kwh: {increase: kwh}` and `cost: {cost: kwh, price: 0.32}`"
         declared.refuse((*path, "cost"), f"`{settings.cost[:64]}` is not a measure that can have a price", hint)
         return measures[name]
-    if "price" not in settings.model_fields_set:
-        declared.refuse(path, "a cost needs a price", "add one, such as `price: 0.32`", key=True)
+    if not any(settings.price.values()):
+        if "reports" not in declared.wrong:  # an invalid price is already reported
+            declared.refuse(path, "a cost needs a price", "add one, such as `price: 0.32`", key=True)
         return measure
     return replace(measure, prices=build_prices(declared, (*path, "price"), settings.price, bands))
 

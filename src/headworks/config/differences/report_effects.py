@@ -1,4 +1,4 @@
-"""Marks the edits of lists and selections that change what a report says about the past.
+"""Marks the edits of lists, selections, bands and prices that change what a report says about the past.
 
 Totals are computed on request from the current lists, so removing a meter removes it from January too. A dated edit
 changes only the periods after its date, and is marked too if that is in the past, because it may be mistyped.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator
-from datetime import datetime, tzinfo
+from datetime import date, datetime, tzinfo
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -16,10 +16,11 @@ from msgspec.structs import replace
 
 from headworks.connector_api.lists.dates import ALWAYS, COLUMNS, OPTION
 from headworks.model.changes import SettingChange
-from headworks.model.history.reports import ReportSpec
+from headworks.model.history.reports import ReportSpec, ShiftSpec
 from headworks.model.label_selectors import read_label
 from headworks.model.signals.device_values import parse_zone
 from headworks.model.specs import PlatformSpec
+from headworks.schedules.calendar import Calendar
 from headworks.signals.grouping import Grouping
 from headworks.signals.labels import topic_labels
 
@@ -43,6 +44,10 @@ def with_report_effects(changes: Iterable[SettingChange], old: PlatformSpec, new
     for report in new.reports:
         if (before := former.get(report.name)) is None or before.topic != report.topic:
             continue
+        for key, warning in _tariff_warnings(before, report, parse_zone(new.zone)):
+            prefix = f"reports.{report.name}.{key}"
+            for index in [index for index, change in enumerate(marked) if change.key.startswith(prefix)][:1]:
+                marked[index] = replace(marked[index], warning=f"the report {report.name} {warning}")
         if not (causes := _causes(marked, report, old, new)):
             continue
         shared = tuple(name for name in report.by if name in before.by)  # other groups have other rows anyway
@@ -53,6 +58,27 @@ def with_report_effects(changes: Iterable[SettingChange], old: PlatformSpec, new
             warnings = marked[index].warning, _warning(report, effect, parse_zone(new.zone))
             marked[index] = replace(marked[index], warning="; ".join(filter(None, warnings)))
     return marked
+
+
+def _tariff_warnings(before: ReportSpec, after: ReportSpec, zone: tzinfo) -> Iterator[tuple[str, str]]:
+    """Each with the key that causes it. A holiday or a price in the future changes nothing yet."""
+    today = datetime.now(zone).date()
+
+    def so_far(bands: Iterable[ShiftSpec]) -> list[object]:
+        return [
+            (replace(band, days=Calendar(band.days.weekdays)), {day for day in band.days.exceptions if day < today})
+            for band in bands
+        ]
+
+    if before.bands and so_far(before.bands) != so_far(after.bands):
+        yield "bands", "has other bands, which also apply to finished periods; to keep these, limit `days` to dates"
+    former = {measure.name: measure.prices for measure in before.measures if measure.prices}
+    for measure in (measure for measure in after.measures if measure.name in former):
+        dates = [price.since or date.min for price in {*former[measure.name]} ^ {*measure.prices}]
+        if (first := min(dates, default=today)) < today:
+            periods = "all finished periods; to keep them, give each price a date"
+            periods = periods if first == date.min else f"the finished periods from {first}"
+            yield f"measures.{measure.name}.", f"changes the cost of {periods}"
 
 
 def _causes(changes: list[SettingChange], report: ReportSpec, old: PlatformSpec, new: PlatformSpec) -> list[int]:

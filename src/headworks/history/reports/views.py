@@ -14,6 +14,8 @@ from headworks.history.reports.cells import Totals, rounded
 from headworks.history.reports.periods import Calendar, Cell, Grid
 from headworks.model.history.reports import MeasureSpec, ReportSpec
 
+HOUR_S = 3600
+
 
 class View:
     """An ordinary measure is booked on the report's own grid."""
@@ -79,6 +81,8 @@ class _PeakView(View):
     """An interval belongs to the cell in which it begins."""
 
     def __init__(self, measure: MeasureSpec, calendar: Calendar, grid: Grid) -> None:
+        if HOUR_S % measure.peak_s == 0:  # a utility's intervals do not move with a day that begins at 05:50
+            calendar = calendar._replace(day_starts_minute=0)
         starts = calendar.starts(f"{round(measure.peak_s / 60)}m", range(grid.start_ms, grid.end_ms))
         super().__init__(grid.in_intervals(starts))
         self._parts = [list[int]() for _ in grid.cells]

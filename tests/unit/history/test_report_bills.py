@@ -1,0 +1,265 @@
+"""Shifts by weekday, time bands, prices and peak demand. The oracle reads the wall clock every five minutes."""
+
+from __future__ import annotations
+
+import random
+import re
+from collections import Counter, defaultdict
+from datetime import date, datetime
+from itertools import accumulate, pairwise
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from headworks.config.planning import plan
+from headworks.config.required_format import required_format
+from headworks.errors import Refused
+from headworks.historian.reports.ranges import calendar_of
+from headworks.history.reports.periods import Calendar
+from support.config import loaded_from
+from support.reports import BERLIN, DAY, HOUR, MINUTE, local, measure, objects, of_rows, report_of
+
+MANUAL = Path(__file__).parents[3] / "docs/topics/reports.md"
+HEAD = "version: 2\nplatform: plant\nzone: Europe/Berlin\n"
+STEP, QUARTER = 5 * MINUTE, 15 * MINUTE
+MONDAY = local("2026-03-02")
+SOURCES = {  # for the manual's `{increase: kwh}`
+    "counter": "{increase: kwh, hold: 20m",
+    "power on change": "{integral: kw, hold: forever",
+    "interval totals": "{sum: quarter, interval: 15m, stamped: end",
+}
+SHIFTS = """
+calendars: {holidays: [2026-04-03, 2026-04-06]}
+shifts:
+  early: [{days: Mo-Fr, except: holidays, start: "06:00", stop: "14:00"}, {days: Sa, start: "08:00", stop: "12:00"}]
+  night: {days: Su-Th, except: holidays, start: "22:00", stop: "06:00"}
+"""
+
+
+def the_manuals_bill():
+    (text,) = (block for block in re.findall(r"```yaml\n(.*?)```", MANUAL.read_text(), re.DOTALL) if "bands:" in block)
+    return text
+
+
+def configured(directory, text):
+    return loaded_from(directory, HEAD + text).spec
+
+
+def wall(time_ms):
+    return datetime.fromtimestamp(time_ms / 1000, BERLIN)
+
+
+def plant_loads(times_ms):
+    """The kW of two meters in each step. A load lasts for minutes or for days."""
+    chance, loads = random.Random(1), {}
+    for key in ("hall", "office"):
+        loads[key] = values = []
+        while len(values) < len(times_ms):
+            values += [chance.randrange(900) + 0.5] * chance.choice([1, 1, 2, 7, 50, 700])
+    return {key: values[: len(times_ms)] for key, values in loads.items()}
+
+
+def readings_of(source, key, times_ms, loads):
+    kwh = [kw / 12 for kw in loads]
+    if source == "counter":
+        totals = zip(times_ms, accumulate(kwh, initial=1e6), strict=False)
+        return [{"key": key, "time": at, "kwh": total} for at, total in totals]
+    if source == "interval totals":
+        ends = range(3, len(times_ms), 3)
+        return [{"key": key, "time": times_ms[end], "quarter": sum(kwh[end - 3 : end])} for end in ends]
+    changes = (step for step, (before, kw) in enumerate(pairwise([None, *loads])) if kw != before)
+    return [{"key": key, "time": times_ms[step], "kw": loads[step]} for step in changes]
+
+
+def expected_bill(times_ms, loads, span, *, by_month):
+    """The tariff of the manual, by month and band."""
+    sums, quarters = defaultdict(Counter), defaultdict(Counter)
+    for at, kw in zip(times_ms, map(sum, zip(*loads.values(), strict=True)), strict=True):
+        if at not in span:
+            continue
+        now = wall(at)
+        is_workday = now.weekday() < 5 and now.date() not in (date(2026, 4, 3), date(2026, 4, 6))
+        band = "peak" if is_workday and 8 <= now.hour < 20 else "off-peak"
+        prices = (
+            {"peak": 0.32, "off-peak": 0.21} if now.date() < date(2026, 4, 15) else {"peak": 0.35, "off-peak": 0.22}
+        )
+        row = now.month if by_month else 0, band
+        sums[row].update(kwh=kw / 12, cost=kw / 12 * prices[band])
+        quarters[row][at - at % QUARTER] += kw
+    peaks = {row: max(by_start.items(), key=lambda item: item[1]) for row, by_start in quarters.items()}
+    return {row: (sums[row]["kwh"], sums[row]["cost"], total / 3, at) for row, (at, total) in peaks.items()}
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_the_manuals_bill_equals_the_oracle(tmp_path, source):
+    spec = configured(tmp_path, the_manuals_bill().replace("{increase: kwh", SOURCES[source]))
+    span = range(local("2026-03-01"), local("2026-05-01"))
+    times_ms = range(span.start - HOUR, span.stop + HOUR, STEP)
+    loads = plant_loads(times_ms)
+    rows = [row for key, values in loads.items() for row in readings_of(source, key, times_ms, values)]
+    result = of_rows(rows, spec.reports[0], span, tmp_path)
+    assert not result.warnings
+    for table, by_month in ((result.cells, True), (result.totals, False)):
+        expected = expected_bill(times_ms, loads, span, by_month=by_month)
+        assert len(table.rows) == len(expected)
+        for row in objects(table):
+            *numbers, time_ms = expected[wall(row["time"]).month if by_month else 0, row["band"]]
+            assert [row["kwh"], row["cost"], row["demand"]] == pytest.approx(numbers, rel=1e-9)
+            assert (row["demand_time"], row["coverage"], row["notes"]) == (time_ms, 1, "")
+
+
+def constant_load_by(tmp_path, text, start, end, *columns):
+    """1 kW since long before."""
+    spec = configured(tmp_path, text)
+    rows, report = [{"key": "a", "time": local("2026-01-01"), "kw": 1.0}], spec.reports[0]
+    result = of_rows(rows, report, range(local(start), local(end)), tmp_path, calendar=calendar_of(spec, report))
+    return [tuple(row[name] for name in columns) for row in objects(result.cells)]
+
+
+def report_text(settings, measures=""):
+    measures = f"{{kwh: {{integral: kw}}, {measures}}}"
+    return f"reports: {{r: {{topic: readings, hold: forever, {settings}, measures: {measures}}}}}"
+
+
+@pytest.mark.parametrize(("day", "night_h"), [("2026-03-29", 7), ("2026-10-25", 9)])
+def test_a_band_follows_the_clock_change(tmp_path, day, night_h):
+    text = report_text('by: band, bands: {day: "07:00", night: "23:00"}')
+    assert constant_load_by(tmp_path, text, day, f"{day} 12:00", "band", "kwh") == [("night", night_h), ("day", 16)]
+
+
+def test_the_first_window_applies_and_plain_entries_fill_the_rest(tmp_path):
+    bands = (
+        '{day: "07:00", night: "23:00", sale: {days: Fr-Sa, start: "22:00", stop: "01:30"}, weekend: {days: [Sa, Su]}}'
+    )
+    text = report_text(f"per: week, by: band, bands: {bands}")
+    hours = dict(constant_load_by(tmp_path, text, "2026-03-02", "2026-03-09", "band", "kwh"))
+    assert hours == {"day": 5 * 16 - 1, "night": 5 * 8 - 1, "sale": 7, "weekend": 48 - 5}
+
+
+def test_shifts_differ_by_weekday_and_skip_holidays(tmp_path):
+    rows = constant_load_by(
+        tmp_path, SHIFTS + report_text("per: shift"), "2026-04-02 06:00", "2026-04-07 07:00", "shift", "kwh"
+    )
+    assert rows == [
+        *[("early", 8), ("other", 8), ("night", 8)],  # Thursday
+        ("other", 18),  # Good Friday
+        *[("other", 8), ("early", 4), ("other", 12)],
+        *[("other", 22), ("night", 8)],  # Sunday's night shift ends on the holiday
+        *[("other", 18), ("other", 6), ("early", 8)],
+    ]
+
+
+def test_the_last_shift_is_not_the_time_between_shifts(tmp_path):
+    calendar = Calendar(BERLIN, configured(tmp_path, SHIFTS).shifts)
+    assert calendar.previous("shift", local("2026-04-05 20:00")) == range(
+        local("2026-04-04 08:00"), local("2026-04-04 12:00")
+    )
+    assert calendar.previous("shift", local("2026-04-02 14:00")).start == local("2026-04-02 06:00")
+    once = Calendar(BERLIN, configured(tmp_path, "shifts: {inventory: {days: 2020-01-01}}").shifts)
+    with pytest.raises(Refused, match="none has ended"):
+        once.previous("shift", MONDAY)
+
+
+def test_shifts_and_bands_combine(tmp_path):
+    text = SHIFTS + report_text('by: [band, shift], bands: {peak: {start: "08:00", stop: "20:00"}}')
+    assert constant_load_by(tmp_path, text, "2026-03-03", "2026-03-04", "shift", "band", "kwh") == [
+        *[("night", "other", 8), ("early", "other", 2), ("early", "peak", 6)],
+        *[("other", "peak", 6), ("other", "other", 2)],
+    ]
+
+
+def test_time_before_the_first_price_is_missing(tmp_path):
+    text = report_text('per: week, day_starts: "06:00"', "cost: {cost: kwh, price: {2026-03-12: 2, 2026-03-14: -1}}")
+    rows = constant_load_by(tmp_path, text, "2026-03-03", "2026-03-10", "kwh", "cost", "cost_coverage", "notes")
+    assert rows == [(168, None, 0, "cost: no price"), (168, 48 * 2 - 48, 0.5714, "cost: no price")]
+
+
+def test_without_bands_band_is_a_label(tmp_path):
+    rows = [{"key": "a", "time": MONDAY, "v": 1.0, "band": "5 GHz"}]
+    result = of_rows(rows, report_of(measure("sum"), by=("band",)), range(MONDAY, MONDAY + DAY), tmp_path)
+    assert [row["band"] for row in objects(result.cells)] == ["5 GHz"]
+
+
+def peaks(tmp_path, readings, kind="integral", *, report=(), **settings):
+    """`readings` has the minute and the value of each, by key."""
+    rows = [{"key": key, "time": MONDAY + at * MINUTE, "v": float(v)} for key in readings for at, v in readings[key]]
+    spec = report_of(measure(kind, name="kw", peak_s=900.0, **settings), **{"by": (), **dict(report)})
+    result = of_rows(rows, spec, range(MONDAY, MONDAY + 2 * HOUR), tmp_path, now_ms=MONDAY + 2 * HOUR)
+    return [
+        (
+            row["kw"],
+            row["kw_time"] and (row["kw_time"] - MONDAY) // MINUTE,
+            row["coverage"],
+            row["notes"].removesuffix("in progress"),
+        )
+        for row in objects(result.cells)
+    ]
+
+
+def test_the_peak_of_a_group_is_that_of_its_summed_load(tmp_path):
+    readings = {"a": [(0, 90), (15, 60), (30, 0)], "b": [(0, 0), (15, 50), (30, 80), (45, 0)]}
+    assert [row[:2] for row in peaks(tmp_path, readings, report={"by": ("key",)})] == [(90, 0), (80, 30)]
+    assert peaks(tmp_path, readings) == [(110, 15, 1, "")]
+
+
+def test_a_peak_is_the_mean_of_a_fixed_interval(tmp_path):
+    assert peaks(tmp_path, {"a": [(0, 0), (25, 300), (40, 0)]}) == [(200, 30, 1, "")]
+
+
+def test_an_interval_belongs_to_the_period_in_which_it_begins(tmp_path):
+    rows = peaks(tmp_path, {"a": [(0, 0), (20, 30), (30, 0)]}, report={"per": "10m"})
+    assert [row[:2] for row in rows[:3]] == [(0, 0), (20, 15), (0, 30)]  # none begins from 00:20 to 00:30
+
+
+@pytest.mark.parametrize("settings", [{"hold_s": 1200.0}, {"hold_s": 1200.0, "resets": True}])
+def test_an_outage_of_a_counter_does_not_end_with_a_peak(tmp_path, settings):
+    readings = {"a": [(0, 1000), (15, 1010), (30, 1021), (90, 1060), (105, 1070), (120, 1080)]}
+    ((kw, minute, coverage, notes),) = peaks(tmp_path, readings, "increase", **settings)
+    assert (kw, minute, coverage) == (44, 15, 0.5) and "estimated for a" in notes
+
+
+def test_readings_that_are_too_far_apart_for_a_peak_are_noted(tmp_path):
+    ((kw, _, _, notes),) = peaks(tmp_path, {"a": [(0, 1000), (60, 1010), (120, 1015)]}, "increase", hold_s=7200.0)
+    assert kw == 10 and "readings too far apart for a" in notes
+
+
+def test_a_reset_is_noted_once(tmp_path):
+    readings = {"a": [(0, 1000), (15, 1010), (60, 20), (75, 30)]}
+    assert "reset of a at 2026-03-02 01:00" in peaks(tmp_path, readings, "increase", hold_s=1200.0)[0][3]
+
+
+def test_a_meter_is_expected_from_the_start_of_its_first_period(tmp_path):
+    assert peaks(tmp_path, {"a": [(60, 5)]})[0][:3] == (5, 60, 0.5)
+
+
+def test_a_measure_does_not_depend_on_a_peak_beside_it(tmp_path):
+    rows = [{"key": "a", "time": MONDAY + hour * HOUR, "v": 1000.0 + hour} for hour in (0, 1, 5, 6)]
+    counter, span = measure("increase", hold_s=4000.0), range(MONDAY, MONDAY + DAY)
+    alone, both = (
+        objects(of_rows(rows, report_of(*measures), span, tmp_path).cells)[0]
+        for measures in ([counter], [counter, replace(counter, name="kw", peak_s=900.0)])
+    )
+    assert both["increase"] == alone["increase"] == 6 and not alone["notes"] and both["notes"].startswith("kw: ")
+
+
+def test_older_versions_must_not_ignore_the_new_settings(tmp_path):
+    old = required_format([configured(tmp_path, 'shifts: {day: "06:00"}\n' + report_text("per: shift"))])
+    new = [SHIFTS, report_text('bands: {a: "06:00"}'), report_text("by: []", "c: {cost: kwh, price: 1}")]
+    assert all(required_format([configured(tmp_path, text)])[0] > old[0] for text in new)
+
+
+@pytest.mark.parametrize(
+    ("edit", "warning"),
+    [
+        (("peak: 0.35", "peak: 0.36"), "changes the cost of the finished periods from 2020-04-15"),
+        (("2020-04-15", "2020-04-10"), "from 2020-04-10"),
+        (('"20:00"', '"21:00"'), "other bands"),
+        (("2020-04-15", "2999-01-01: 1\n          2020-04-15"), None),
+    ],
+)
+def test_a_plan_names_an_edit_that_changes_past_bills(tmp_path, edit, warning):
+    text = the_manuals_bill().replace("2026", "2020")
+    before, after = configured(tmp_path, text), configured(tmp_path, text.replace(*edit))
+    warnings = [setting.warning for setting in plan(before, after).settings if setting.warning]
+    assert [warning in text for text in warnings] == ([True] if warning else [])
