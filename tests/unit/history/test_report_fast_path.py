@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import random
-from collections import Counter
+from collections import Counter, defaultdict
 from datetime import date
 
 import pytest
 
 from headworks.history.reports import ledger
+from headworks.history.reports.counter_series import CounterSeries
 from headworks.history.reports.series import Series
 from headworks.model.history.reports import MEASURE_KINDS, PriceSpec, ShiftSpec
 from headworks.model.signals.spans import CollectingSource, Enrolment, Span
@@ -86,9 +87,14 @@ def test_the_fast_path_changes_nothing(tmp_path, monkeypatch, seed):
     options = {"gaps": [range(gap_ms, gap_ms + 5 * HOUR)], "now_ms": span.stop - chance.randrange(DAY)}
     options["sources"] = [source_with_outages(chance, start_ms, interval_ms)]
     monkeypatch.setattr(ledger, "WAITING_RUNS_MAX", chance.choice([500, 100_000]))
-    add_any, general = Series._add_any, Counter()
+    add_any, finish, general, paces = Series._add_any, CounterSeries.finish, Counter(), defaultdict(set)
 
     def cells(path):
+        def finish_with_pace(series):
+            finish(series)
+            paces[path].add((series._measure, series._membership.key, series._counter.pace.usual(span.stop)))
+
+        monkeypatch.setattr(CounterSeries, "finish", finish_with_pace)
         monkeypatch.setattr(Series, "_add_any", lambda self, run: (general.update([path]), add_any(self, run)))
         return objects(of_rows(rows, report, span, tmp_path, **options).cells)
 
@@ -96,4 +102,5 @@ def test_the_fast_path_changes_nothing(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(Series, "_stretch", lambda _: None)
     for row, expected in zip(fast, cells("general"), strict=True):
         assert row == expected or row == pytest.approx(expected, abs=1e-6)  # keys are added in another order
+    assert paces["fast"] == paces["general"]
     assert general["fast"] < general["general"]
