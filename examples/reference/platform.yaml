@@ -100,7 +100,12 @@ reports:                        # totals from a topic's history; see `hw report`
       meter: {last: kwh}
       dosed: {sum: dose}
       doses: {count: dose}
-    sql: select *, kwh / hours as kw from cells
+      bill: {formula: cost + demand * 12, total: sum, title: Bill}
+      before: {previous: kwh}
+      last_year: {previous_year: kwh}
+    compare: previous_year      # in the summary of the workbook and the mail
+    lookup: {roster: "csv:roster.csv"}
+    sql: select cells.*, crew from cells left join roster on day = time::date
     to: smtp://mail.example.org?to=energy@example.org
 
 volumes:                        # named storage, used as ${volume:NAME}

@@ -86,7 +86,15 @@
   with: {topic: t, hold: 5m, measures: {m: {sum: v}}}
   set:
     {title: T, topic: u, keys: k, labels: a=b, by: shift, per: shift, period: 1d, day_starts: "06:00", hold: forever,
-     measures: {n: {sum: v}}, sql: from cells, to: "smtp://h?to=a@b", bands: {b: "06:00"}}
+     measures: {n: {sum: v}}, sql: from cells, to: "smtp://h?to=a@b", bands: {b: "06:00"}, compare: none}
+- {section: ReportSettings, at: reports.r, with: {topic: t, measures: {m: {sum: v}}, sql: from l, lookup: {l: "csv:a.csv"}}, set: {lookup: {l: "csv:b.csv"}}}
+- section: ReportMeasure
+  at: reports.r.measures.z
+  file: &two_measures {reports: {r: {topic: t, measures: {a: {sum: v}, b: {sum: w}}}}}
+  with: {formula: a}
+  set: {formula: b, total: sum, title: T}
+- {section: ReportMeasure, at: reports.r.measures.z, file: *two_measures, with: {previous: a}, set: {previous: b}}
+- {section: ReportMeasure, at: reports.r.measures.z, file: *two_measures, with: {previous_year: a}, set: {previous_year: b}}
 - section: WeeklyHours
   at: shifts.s
   file: {shifts: {a: "06:00"}}

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from headworks.errors import Refused
 from headworks.history.database import RowDatabase
 from headworks.history.reports.comparisons import Comparison, Counterpart
-from headworks.history.reports.figures import ROWS, TOTALS, Earlier, Evaluation, Source
+from headworks.history.reports.figures import ROWS, TOTALS, Earlier, EarlierSpan, Evaluation
 from headworks.history.reports.overviews import Overview, chart_period, overview_of
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.statements import transformed
@@ -96,12 +96,12 @@ class _Ranges:
     def earlier(self, lag: Lag, starts: Sequence[int], own: Tally) -> _Steps[Earlier]:
         """The report's `own` tally already has most previous periods."""
         comparison, known = self.comparison(lag, starts), Evaluation(self._report, own, self.clock)
-        sources, older = dict[int, Source](), dict[int, Counterpart]()
+        sources, older = dict[int, EarlierSpan](), dict[int, Counterpart]()
         for start_ms, period in comparison.of_periods().items():
             if period and period.cut_ms < period.end_ms:
                 sources[start_ms] = yield from self.source(period)
             elif period and period.start_ms >= starts[0]:
-                sources[start_ms] = Source(known, period.start_ms)
+                sources[start_ms] = EarlierSpan(known, period.start_ms)
             elif period:
                 older[start_ms] = period
         if older:
@@ -111,11 +111,11 @@ class _Ranges:
         whole = comparison.of_range()
         return Earlier(sources, (yield from self.source(whole)) if whole else None)
 
-    def source(self, span: Counterpart) -> _Steps[Source]:
+    def source(self, span: Counterpart) -> _Steps[EarlierSpan]:
         start_ms, end_ms, cut_ms = span
         if span not in self._evaluations:
             inner = self._calendar.starts(self._report.per, range(start_ms, end_ms))[1:-1]
             until_ms = cut_ms if cut_ms < end_ms else self._now_ms
             earlier = yield from self.tally([start_ms, *inner, end_ms], until_ms)
             self._evaluations[span] = Evaluation(self._report, earlier, self.clock)
-        return Source(self._evaluations[span], start_ms, f"until {self.clock(cut_ms)}" if cut_ms < end_ms else "")
+        return EarlierSpan(self._evaluations[span], start_ms, f"until {self.clock(cut_ms)}" if cut_ms < end_ms else "")

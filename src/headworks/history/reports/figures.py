@@ -80,7 +80,7 @@ class Sheet(NamedTuple):
     groups: dict[Group, dict[str, Figures]]
 
 
-class Source(NamedTuple):
+class EarlierSpan(NamedTuple):
     """Where to find the counterpart of a period or range. `remark` is set if only its beginning counts."""
 
     evaluation: Evaluation
@@ -91,8 +91,8 @@ class Source(NamedTuple):
 class Earlier(NamedTuple):
     """The counterparts of the periods, by their start, and that of the whole range."""
 
-    periods: Mapping[int, Source]
-    range: Source | None
+    periods: Mapping[int, EarlierSpan]
+    range: EarlierSpan | None
 
 
 class Evaluation:
