@@ -100,9 +100,14 @@ def test_transaction_markers_are_not_counted_as_records(platform: Platform) -> N
     with connect(platform.get("/v1/topics")["bootstrap"]) as client:
         client.create_topic("staged", 1, {})
         writer = client.transactions("stage")
-        writer.append("staged", [Record(None, b"x")])
-        writer.commit_moves([])
-    assert platform.get("/v1/records?filter=staged")["topics"][0]["records"] == 1
+        for _ in range(3):
+            writer.append("staged", [Record(None, b"x")])
+            writer.commit_moves([])
+        starts = [(("staged", 0), offset) for offset in range(7)]
+        assert client.counts_from(starts) == [3, 2, 2, 1, 1, 0, 0]
+        client.commit_offsets("behind", {("staged", 0): 1})
+    (staged,) = platform.get("/v1/records?filter=staged")["topics"]
+    assert (staged["records"], staged["readers"][0]["lag"], staged["rate"]) == (3, 2, 0.05)
 
 
 def test_many_groups_need_few_requests(platform: Platform) -> None:

@@ -11,6 +11,7 @@ from headworks.streams.broker.pending_request import PendingRequest, handles
 from headworks.streams.broker.reader_retention import expiring_offset
 from headworks.streams.log.log import Log
 from headworks.streams.log.partition import Partition
+from headworks.streams.log.retention import count_records
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.error_codes import code_for_reader, code_of
 from headworks.streams.protocol.records import DeleteRecords, ListOffsets, OffsetForLeaderEpoch
@@ -50,6 +51,10 @@ class RecordHandler:
                 response.offset = partition.log_start
             elif request.timestamp_ms == ListOffsets.COUNT:
                 response.offset = partition.count()
+            elif request.timestamp_ms <= ListOffsets.COUNT_FROM and isinstance(partition, Partition):
+                first = max(ListOffsets.COUNT_FROM - request.timestamp_ms, partition.log_start)
+                count = count_records(partition, first, partition.last_stable_offset)
+                response.timestamp_ms, response.offset = ListOffsets.COUNT, min(count, partition.count())
             else:
                 newest = request.timestamp_ms == ListOffsets.NEWEST
                 match = partition.newest() if newest else partition.offset_at(request.timestamp_ms, isolation=isolation)

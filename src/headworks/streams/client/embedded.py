@@ -49,6 +49,9 @@ class EmbeddedClient(Cluster):
     ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Error]]:
         return records.offsets_and_damage(self, places, time_ms)
 
+    def counts_from(self, positions: Sequence[tuple[TopicPartition, int]]) -> list[int | None]:
+        return records.counts_from(self, positions)
+
     def fetch(self, places: Mapping[TopicPartition, int], wait_ms: int = 0) -> Iterator[StoredBatch]:
         return records.fetch(self, places, wait_ms)
 

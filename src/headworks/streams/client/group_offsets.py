@@ -5,6 +5,7 @@ Used by `hw topic lag`, `hw topic reset` and metrics. Committing offsets is part
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, TypeVar
 from uuid import UUID
@@ -15,6 +16,7 @@ from headworks.model.stage.specs import READS_NO_MORE, is_of_other_topic, target
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
 from headworks.streams.declared_readers import is_internal
 
+COUNTED_MAX = 50
 MEMBERS_NAMED_MAX = 10
 CLIENT_ID_CHARACTERS_MAX = 100
 T = TypeVar("T")
@@ -28,11 +30,7 @@ class Lag(NamedTuple):
     partition: int
     offset: int
     end: int
-
-    @property
-    def records(self) -> int:
-        """The number of records left to read."""
-        return max(0, self.end - self.offset)
+    records: int  # left to read
 
 
 def committed_offsets(cluster: KafkaClient, group: str) -> dict[TopicPartition, int]:
@@ -78,12 +76,31 @@ def lags(cluster: KafkaClient, groups: Iterable[str], topic: str | None = None) 
                 cluster, group, {name: short_id(topics[name].id) for name in written}
             ):
                 positions.pop(partition, None)
-    return [
-        Lag(group, *partition, positions[partition], ends[partition])
+    read = [
+        (group, partition, positions[partition])
         for group, positions in committed.items()
         for partition in sorted(positions)
         if partition in ends
     ]
+    counts = records_between(cluster, {(partition, offset) for _, partition, offset in read}, ends)
+    return [
+        Lag(group, *partition, offset, ends[partition], counts[partition, offset]) for group, partition, offset in read
+    ]
+
+
+def records_between(
+    cluster: KafkaClient, starts: Iterable[tuple[TopicPartition, int]], ends: Mapping[TopicPartition, int]
+) -> dict[tuple[TopicPartition, int], int]:
+    """The number of records from each start to the end of its partition.
+
+    Transaction markers have offsets too, so a stage that commits each record takes two offsets for it. Counting reads
+    the log, so only the longest ranges are counted, and each offset of the others is taken for a record.
+    """
+    counts = {(partition, offset): max(0, ends[partition] - offset) for partition, offset in starts}
+    longest = [start for start in heapq.nlargest(COUNTED_MAX, counts, key=counts.__getitem__) if counts[start]]
+    for start, count in zip(longest, cluster.counts_from(longest), strict=True):
+        counts[start] = counts[start] if count is None else min(count, counts[start])
+    return counts
 
 
 def short_id(topic_id: UUID) -> str:

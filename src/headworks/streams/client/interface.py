@@ -235,6 +235,9 @@ class KafkaClient(Protocol):
         The error is `Corrupt`, or `Unavailable` while no replica is online.
         """
 
+    def counts_from(self, positions: Sequence[tuple[TopicPartition, int]]) -> list[int | None]:
+        """The number of committed records from each offset on; None where the broker cannot count them."""
+
     def fetch(self, places: Mapping[TopicPartition, int], wait_ms: int = 0) -> Iterator[RecordBatch]:
         """Yield some of the batches from these offsets on, if any, waiting up to `wait_ms` for the first."""
 

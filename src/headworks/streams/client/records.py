@@ -65,6 +65,20 @@ def offsets(cluster: Cluster, places: Sequence[TopicPartition], time_ms: int) ->
     return resolved
 
 
+def counts_from(cluster: Cluster, positions: Sequence[tuple[TopicPartition, int]]) -> list[int | None]:
+    """See `KafkaClient`."""
+    part = ListOffsets.Request.Topic.Partition
+    topics = [
+        ListOffsets.Request.Topic(
+            name=name, partitions=[part(number=number, timestamp_ms=ListOffsets.COUNT_FROM - max(0, offset))]
+        )
+        for (name, number), offset in positions
+    ]
+    responses = cluster.ask(ListOffsets, ListOffsets.Request(topics=topics, isolation=1)).topics if topics else []
+    results = (topic.partitions[0] for topic in responses)
+    return [result.offset if result.timestamp_ms == ListOffsets.COUNT else None for result in results]
+
+
 def offsets_and_damage(
     cluster: Cluster, places: Sequence[TopicPartition], time_ms: int
 ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Error]]:

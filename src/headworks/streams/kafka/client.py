@@ -366,6 +366,9 @@ class ClusterClient:
         """Return None, because Kafka cannot filter groups by topic."""
         return None
 
+    def counts_from(self, positions: Sequence[tuple[TopicPartition, int]]) -> list[int | None]:
+        return [None] * len(positions)
+
     def count_members(self, group: str) -> int:
         return len(self.list_members(group))
 

@@ -14,7 +14,8 @@ class ListOffsets(Api, key=2, versions=(1, 8), flexible=6):
     if there is none. With `isolation` 1, the end is the last stable offset.
 
     `COUNT` is a Headworks extension for `hw topic ls` that returns the number of records. Offsets cannot provide it,
-    because transaction markers occupy offsets and compaction leaves gaps.
+    because transaction markers occupy offsets and compaction leaves gaps. `COUNT_FROM - offset` counts the committed
+    records from an offset on. Its response has the timestamp `COUNT`, unless the broker is older than 0.6.0.
 
     `with_deletions` is another extension, in a tag that Kafka skips. The response then has the spans of
     `log/deleted_spans.py`, and the offset below which records will expire soon.
@@ -23,7 +24,7 @@ class ListOffsets(Api, key=2, versions=(1, 8), flexible=6):
     """
 
     END, START, NEWEST, LOCAL_START = -1, -2, -3, -4
-    COUNT = -1000
+    COUNT, COUNT_FROM = -1000, -2000
 
     class Request(Message):
         class Topic(Message):

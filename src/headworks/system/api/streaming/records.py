@@ -273,10 +273,13 @@ def _uses(client: KafkaClient, is_wanted: Callable[[str], bool], *, by_lag: bool
 
 def rates_of(client: KafkaClient, ends: Mapping[TopicPartition, int]) -> dict[str, float]:
     """Return each topic's records per second over the last minute, given its partitions' end offsets."""
+    from headworks.streams.client.group_offsets import records_between
+
     before, _ = client.offsets_and_damage(list(ends), int((time.time() - RATE_S) * 1000))
+    starts = [(partition, before.get(partition, end)) for partition, end in ends.items()]
     new: dict[str, int] = {}
-    for partition, end in ends.items():
-        new[partition[0]] = new.get(partition[0], 0) + end - min(before.get(partition, end), end)
+    for ((topic, _), _), count in records_between(client, starts, ends).items():
+        new[topic] = new.get(topic, 0) + count
     return {topic: round(count / RATE_S, 2) for topic, count in new.items()}
 
 
