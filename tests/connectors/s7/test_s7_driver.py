@@ -253,9 +253,12 @@ def test_one_lost_response_does_not_turn_the_check_off(relay, monkeypatch):
         assert source.values() == [FAILED_READ_OF_RUNNING]
 
 
-def test_the_timeout_applies_to_each_response(relay):
+def test_the_timeout_can_apply_to_each_response(relay):
     relay.fault = lambda response: time.sleep(0.15 * is_read_response(response)) or [response]
-    record, _ = read(relay.port, "?timeout=1s", **{f"n{number}": f"DB2.DBW{2 * number} INT" for number in range(1000)})
+    fields = {f"n{number}": f"DB2.DBW{2 * number} INT" for number in range(1000)}
+    record, warning = read(relay.port, "?timeout=1s", **fields)
+    assert record["quality"] == "bad" and "add timeout_per=response" in warning
+    record, _ = read(relay.port, "?timeout=1s&timeout_per=response", **fields)
     assert record["quality"] == "good"
 
 

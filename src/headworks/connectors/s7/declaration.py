@@ -13,7 +13,6 @@ from functools import partial
 from headworks.connector_api.polling.builtin_drivers import (
     ACCEPT_STOPPED,
     ENCODING,
-    RESPONSE_TIMEOUT,
     BuiltinDriver,
     DocumentedOption,
     integer_up_to,
@@ -38,10 +37,16 @@ S7 = BuiltinDriver(
         ),
         "encoding": ENCODING,
         "accept": ACCEPT_STOPPED,
+        "timeout_per": DocumentedOption(
+            partial(one_of, ("poll", "response")),
+            "poll",
+            meaning="`response` applies `timeout` to each request of a poll, as many tags or a slow link need",
+            since="0.6.0",
+        ),
     },
     point=parse_point,
     example_field="DB1.DBD4 REAL",
 )
 _SOURCE = S7.source("headworks.connectors.s7.runtime.driver:create_source")
-SOURCES = (_SOURCE._replace(options={**_SOURCE.options, "timeout": RESPONSE_TIMEOUT}, tags=TAGS, suggested_every="1s"),)
+SOURCES = (_SOURCE._replace(tags=TAGS, suggested_every="1s"),)
 EXTRAS = {"s7": ("snap7",)}

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
 from headworks.connector_api.polling.devices import resolve_stage
-from headworks.connector_api.polling.driver import Bad, Device, Point, Result
+from headworks.connector_api.polling.driver import Bad, Device, NoConnection, Point, Result
 from headworks.connectors.s7.declaration import S7
 from headworks.connectors.s7.request_plan import ByteRange, plan_requests
 from headworks.connectors.s7.runtime.link import S7Link
@@ -37,17 +38,29 @@ class S7Session:
         self._apart: set[str] = set()  # the fields that would fail their neighbours
 
     async def read(self, device: Device, points: Mapping[str, Point[S7Variable]]) -> Mapping[str, Result]:
+        results: dict[str, Result] = {}
+        try:
+            async with asyncio.timeout(device.timeout_s if device.options["timeout_per"] == "poll" else None):
+                await self._read_into(results, points)
+        except TimeoutError:
+            if not results or device.options["timeout_per"] != "poll":
+                raise
+            raise NoConnection(
+                f"only {len(results)} of {len(points)} values arrived within {device.timeout_s:g}s; "
+                "raise `timeout`, or add timeout_per=response"
+            ) from None
+        return results
+
+    async def _read_into(self, results: dict[str, Result], points: Mapping[str, Point[S7Variable]]) -> None:
         if not self._requests:
             variables = {name: point.address for name, point in points.items()}
             self._requests = plan_requests(variables, self._link.pdu_bytes, self._apart)
-        results: dict[str, Result] = {}
         for failed in await self._send(self._requests, results):
             singles = plan_requests(failed.variables, self._link.pdu_bytes, apart=failed.variables)
             await self._send(singles, results)
             culprits = [name for name in failed.variables if isinstance(results[name], Bad)]
             self._apart.update(culprits or failed.variables)
             self._requests = []
-        return results
 
     async def stop_reason(self) -> str | None:
         return _STOP_REASONS.get(await self._link.read_mode())
