@@ -21,11 +21,12 @@ from headworks.config.recipes.definitions import read_definitions
 from headworks.config.recipes.pins import admin_secret
 from headworks.config.recipes.replication import address_of_store
 from headworks.config.secrets import read_secret
-from headworks.errors import Unavailable
+from headworks.errors import NODE_UNAVAILABLE, Unavailable
 from headworks.model.cluster.replication import Definition
 from headworks.operations.services import replicated
 
 REQUEST_TIMEOUT_S = 10.0
+REGISTRATION_TIMEOUT_S = 60.0
 RELEASE_TIMEOUT_S = 400.0  # exceeds the time that a member may take to stop
 
 
@@ -39,7 +40,7 @@ def move_tenants(client: Client, old: Definition, new: Definition, progress: rep
     """Idempotent. Raises Unavailable or Conflict."""
     for service in tenants(client, old.name, new.name):
         progress(f"restarting {service.name} on {new.name}")
-        replicated.submit(client, replace(service, store=address_of_store(new)), managed_by=service.managed_by)
+        _submit(client, replace(service, store=address_of_store(new)))
         source, target = (tenant_prefix(item.name, service.cluster_id) + "/" for item in (old, new))
         deadline = time.monotonic() + RELEASE_TIMEOUT_S
         while True:
@@ -54,6 +55,19 @@ def move_tenants(client: Client, old: Definition, new: Definition, progress: rep
         puts = [{"request_put": {"key": _encode_key(key), "value": value}} for key, value in values.items()]
         is_empty = {**_range(target), "target": "CREATE", "create_revision": 0}
         _call(client, new, "txn", compare=[is_empty], success=[*puts, {"request_delete_range": _range(source)}])
+
+
+def _submit(client: Client, service: Definition) -> None:
+    """Just after the store has moved, a node counts as down until it has registered with the new ensemble."""
+    deadline = time.monotonic() + REGISTRATION_TIMEOUT_S
+    while True:
+        try:
+            replicated.submit(client, service, managed_by=service.managed_by)
+            return
+        except Unavailable as error:
+            if error.code != NODE_UNAVAILABLE or time.monotonic() > deadline:
+                raise
+        time.sleep(replicated.POLL_S)
 
 
 def _encode_key(key: str) -> str:
