@@ -18,10 +18,12 @@ from headworks.model.signals.validity import (
     invalid_header,
     quality_of_values,
 )
+from headworks.records.frames import Frame
 from headworks.records.typed_records import decode_fields
 from headworks.streams.log.record_batch import Headers, Record
 
 _NOT_GOOD = re.compile(rb'(?:uality|UALITY)"\s*:\s*"(?![Gg]ood)')
+_EXACTLY_BAD = re.compile(rb'(?:uality|UALITY)"\s*:\s*"bad"')
 
 
 def is_rated_down(record: Record) -> bool:
@@ -48,13 +50,31 @@ def with_doubt_of(source: Record, result: Record, *, is_void: bool = False, has_
     if (fields := decode_fields(result.value)) is None or declared_quality(fields) is not None:
         return result
     given = decode_fields(source.value) or {}
-    quality: Quality = "bad" if is_void else quality_of_values(given)
+    quality: Quality = "bad" if is_void or inherited_quality(source.headers) == "bad" else quality_of_values(given)
     added: dict[str, str] = {QUALITY_HEADER: quality} if quality != "good" else {}
     has_invalid = has_marker or declared_quality(given) == "bad" or INVALID_HEADER in dict(source.headers)
     if has_invalid and quality != "bad" and (nulls := [name for name, value in fields.items() if value is None]):
         added[INVALID_HEADER] = invalid_header(nulls)
     kept = tuple(header for header in result.headers if header[0] not in added)
     return result._replace(headers=(*kept, *((name, text.encode()) for name, text in added.items())))
+
+
+def with_bad_values_marked(records: Sequence[Record]) -> Sequence[Record]:
+    """Mark the messages that would pass for a partly failed poll, of which only the nulls are invalid.
+
+    A device that sends `{"level": 999, "celsius": null, "quality": "bad"}` also doubts its level.
+    """
+    values = records.values if isinstance(records, Frame) else [record.value for record in records]
+    if not _EXACTLY_BAD.search(b"\0".join(filter(None, values))):
+        return records
+    return [_marked_bad(record) if _EXACTLY_BAD.search(record.value or b"") else record for record in records]
+
+
+def _marked_bad(record: Record) -> Record:
+    fields = decode_fields(record.value) or {}
+    if declared_quality(fields) != "bad" or quality_of_values(fields) == "bad" or inherited_quality(record.headers):
+        return record
+    return record._replace(headers=(*record.headers, (QUALITY_HEADER, b"bad")))
 
 
 def inherited_quality(headers: Headers) -> str:
@@ -68,4 +88,6 @@ def with_quality_field(value: bytes, headers: Headers) -> bytes:
         fields = decode_fields(value)
         if fields and declared_quality(fields) is None:
             return b'%b,"%b":"%b"}' % (value.rstrip()[:-1], QUALITY.encode(), inherited_quality(headers).encode())
+        if fields and inherited_quality(headers) == "bad":  # in a spelling that also covers the fields with values
+            return _EXACTLY_BAD.sub(lambda match: match[0].replace(b'"bad"', b'"Bad"'), value)
     return value

@@ -18,6 +18,7 @@ from headworks.connector_api.declaration import COMMIT_INTERVAL_S
 from headworks.errors import Error
 from headworks.model.signals.device_readings import CONNECTING, TopicMark
 from headworks.model.stage.positions import Position
+from headworks.records.doubtful_readings import with_bad_values_marked
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Ends
 from headworks.stage.kafka.topic_target import TopicTarget
@@ -27,7 +28,7 @@ from headworks.stage.signals.background_source import BackgroundSource
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.signals.topic_tail import edge_offsets
 from headworks.stage.tick.tick import Tick
-from headworks.stage.transforms.transform import Transform, Unchanged
+from headworks.stage.transforms.transform import Result, Transform, Unchanged
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
 
@@ -49,6 +50,7 @@ class LiveSourceDelivery(Delivery):
         )
         self._marked_at, self._marked_offset = 0.0, 0
         self._tick: Tick | None = None
+        self._is_exhaustive: bool | None = None  # if so, the source rates its readings itself
         self.feed.has_fixed_fields = source.has_fixed_fields and isinstance(transform, Unchanged)
         self._may_filter = bool(route.spec.program or route.spec.plugin or _FILTER.search(route.spec.sql))
 
@@ -87,6 +89,12 @@ class LiveSourceDelivery(Delivery):
         """Send the last records, once the delivery's thread has ended."""
         self.feed.stop()
         self.feed.send()
+
+    def _apply_transform(self, partition: int, records: Sequence[Record]) -> Result:
+        result = super()._apply_transform(partition, records)
+        if self._is_exhaustive is None:
+            self._is_exhaustive = self._live_source.status().is_exhaustive
+        return result if self._is_exhaustive else result._replace(records=with_bad_values_marked(result.records))
 
     def _open(self) -> None:
         super()._open()

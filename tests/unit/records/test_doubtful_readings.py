@@ -12,8 +12,11 @@ from headworks.historian.charts.cache import ExtractCache
 from headworks.historian.charts.request import Selection
 from headworks.historian.charts.topic_scan import TopicScanner
 from headworks.model.alarms.rules import RuleSpec
-from headworks.signals.readings import quality_of
+from headworks.model.signals.device_readings import DeviceUpdate, LatestRecord
+from headworks.records.doubtful_readings import with_bad_values_marked, with_quality_field
+from headworks.signals.readings import quality_of, readings_of
 from headworks.stage.alarms.alert_rule import AlertRule
+from headworks.stage.alarms.invalid_readings import InvalidReadings
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.transforms.fields import Interpreted
 from headworks.stage.transforms.reading_series import readings_in
@@ -88,3 +91,12 @@ def test_a_missing_field_of_a_valid_reading_stays_unmarked():
 def test_a_query_that_keeps_or_reads_the_quality_adds_no_header(sql):
     (result,) = derived(Sql(sql), INVALID[0])
     assert not {"hw-quality", "hw-invalid"} & dict(result.headers).keys()
+
+
+def test_a_bad_message_with_a_null_is_not_taken_for_a_partly_failed_poll():
+    values = [b'{"level": 1, "celsius": null, "quality": "%s"}' % quality for quality in (b"good", b"bad")]
+    good, bad = with_bad_values_marked([Record(b"tank", value) for value in values])
+    assert (good.headers, bad.value) == ((), values[1])
+    assert InvalidReadings(RuleSpec("high", when="level > 3")).is_doubtful(bad)
+    latest = LatestRecord("tank", 0, with_quality_field(bad.value, bad.headers), 0, 0)
+    assert {reading.quality for reading in readings_of(latest, DeviceUpdate("", 0, "", "", {}, []))} == {"bad"}
