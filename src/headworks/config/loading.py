@@ -274,9 +274,19 @@ class Loading:
         check_topics(self.units.values(), self.topics)
         check_stages(self.units.values(), self.topics)
         check_data(self.units.values(), self.constants.get("data_dir", ""))
-        check_host((pair for pair in self.units.values() if self.may_run_here(pair[1])), self.checks)
+        local = [pair for pair in self.units.values() if self.may_run_here(pair[1])]
+        check_host(local, self.checks, self._extras(engines, [spec for _, spec in local]))
         self.report.raise_errors()
         return self._build_result(engines)
+
+    def _extras(self, engines: dict[str, str], units: list[UnitSpec]) -> Iterator[str]:
+        """Lazy, because only the hint for a missing extra needs them."""
+        from headworks.config.needed_extras import platform_extras
+
+        platform = PlatformSpec(name=self.platform, units={unit.full_name: unit for unit in units}, engines=engines)
+        yield from platform_extras(
+            msgspec.structs.replace(platform, alerts=self.alerts, dashboards=self.dashboards, reports=self.reports)
+        )
 
     def _build_result(self, engines: dict[str, str]) -> Loaded:
         root = str(self.sources.root)

@@ -73,7 +73,7 @@ def test_doctor_checks_older_code() -> None:
             done = here.hw(*words).good()
             assert "run `hw self-update --installed`" in done.out + done.err
         system, unit = here.pid("system"), here.units()["sleeper"]["pid"]
-        assert here.hw("upgrade", "--installed", "--plan").code == 2 and here.pid("system") == system
+        assert "keep running" in here.hw("upgrade", "--installed", "--plan").good().out and here.pid("system") == system
         argv, boot_code = boot_process.system_argv(here.home), here.home / Layout.BOOT_CODE
         boot_process.start_system_with(here.home, [str(here.root / "removed/bin/python"), *argv[1:]])
         boot_code.unlink()

@@ -68,7 +68,7 @@ def test_completion_offers_current_names(words, prefix, expected):
 
 @pytest.mark.parametrize("command", [["self-update"], ["upgrade"], ["upgrade", "headworks"]])
 @pytest.mark.parametrize(
-    ("arguments", "message"), [(["missing.whl"], "missing.whl"), (["--installed", "--plan"], "cannot combine")]
+    ("arguments", "message"), [(["missing.whl"], "missing.whl"), (["--installed", "--detach"], "cannot combine")]
 )
 def test_self_update_validates_arguments_under_both_names(capsys, tmp_path, command, arguments, message):
     assert main([*command, *arguments, "--home", str(tmp_path)]) != 0

@@ -58,7 +58,12 @@ def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: 
     `hw releases headworks` lists the installed versions, and `hw rollback headworks` restores the previous one.
     """
     from headworks.operations.self_update.environment import UpdateOptions
-    from headworks.operations.self_update.installed import other_installation, unused_bundle, use_installed
+    from headworks.operations.self_update.installed import (
+        other_installation,
+        plan_installed,
+        unused_bundle,
+        use_installed,
+    )
     from headworks.operations.self_update.upgrade import upgrade
 
     if cli.node is not None:
@@ -69,12 +74,12 @@ def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: 
         raise click.UsageError("--abort requires --node; on one node, use `hw rollback headworks`")
     elif not installed:
         show_update(cli, upgrade(cli.message, cli.home, source or "", UpdateOptions(**options), explain=cli.is_person))
-    elif source or options["only_plan"] or options["detach"]:
-        raise Refused(
-            "cannot combine `--installed` with these arguments", hint="run `hw self-update --installed` alone"
-        )
+    elif source or options["detach"]:
+        raise Refused("cannot combine `--installed` with these arguments", hint="omit the version and `--detach`")
     elif bundle := unused_bundle(cli.home):
         show_update(cli, upgrade(cli.message, cli.home, bundle, UpdateOptions(**options), explain=cli.is_person))
+    elif options["only_plan"]:
+        show_update(cli, plan_installed(cli.message, cli.home))
     else:
         status = use_installed(cli.message, cli.home)
         version = cli.client().platform()["version"]

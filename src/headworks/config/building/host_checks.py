@@ -84,8 +84,8 @@ class Checks(Struct, frozen=True):
         )
 
 
-def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> None:
-    """Check units against this machine."""
+def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks, other_extras: Iterable[str] = ()) -> None:
+    """Check units against this machine. `other_extras` are those that the platform's settings need."""
     find, cpu_count = ProgramFinder(), os.cpu_count() or 1
     missing_extras: list[tuple[Declared, str, str]] = []
     env_files: dict[tuple[EnvFile, ...], list[Declared]] = {}
@@ -115,7 +115,7 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
         for files in env_files_of(spec, checks.home or "/"):
             env_files.setdefault(files, []).append(declared)
     _check_env_files(env_files)
-    _report_extras(missing_extras)
+    _report_extras(missing_extras, other_extras)
     if driver_stages and checks.home is not None:
         from headworks.config.building.driver_checks import check_drivers
 
@@ -131,9 +131,10 @@ def _check_container_command(declared: Declared, spec: UnitSpec) -> None:
             declared.warn(("command",), message, "use `image:`, or remove the container in `stop.command`")
 
 
-def _report_extras(missing: list[tuple[Declared, str, str]]) -> None:
+def _report_extras(missing: list[tuple[Declared, str, str]], others: Iterable[str]) -> None:
     """Suggest one command for all."""
-    names = ",".join(sorted({extra for _, _, extra in missing}))
+    lacking = {extra for extra in (others if missing else ()) if not extras.is_available(extra)}
+    names = ",".join(sorted(lacking.union(extra for _, _, extra in missing)))
     for declared, key, extra in missing:
         report = declared.warn if extra in TOLERATED else declared.refuse
         report((key,), f"the extra `{extra}` is not installed", installer.install_command(names))

@@ -13,17 +13,22 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+import headworks
+from headworks import extras
 from headworks.client import Answer, Client, find_home
 from headworks.client.boot import connect_to_boot
 from headworks.client.responses import Platform
 from headworks.errors import Error, Refused
+from headworks.foundation.installer import install_command
 from headworks.home import Layout
 from headworks.host import boot_process
+from headworks.model.home_format import FORMAT
 from headworks.operations import platform_start
 from headworks.operations.drift import is_of_another_installation
 from headworks.operations.extra_packages import applied_extras, require_extras
 from headworks.operations.listener import Reporter
 from headworks.operations.self_update.installation import is_installed_version
+from headworks.operations.self_update.upgrade import home_format, plan_of
 from headworks.operations.self_update.upgrade_notes import own_notes
 from headworks.operations.system_process import change_system
 
@@ -39,11 +44,7 @@ def unused_bundle(home: Path) -> str:
 
 def use_installed(report: Reporter, home: Path) -> Answer:
     """Restart the system process and return its status. On success, the next boot process gets the new code too."""
-    if is_of_another_installation(home):
-        message = (
-            "cannot use the installed Headworks: `hw self-update` has pinned this platform to another installation"
-        )
-        raise Refused(message, hint="run `hw self-update FILE` instead")
+    _check_unpinned(home)
     with connect_to_boot(home) as boot:
         before = boot.call("hello")["system"]["pid"]
     other = other_installation(home)
@@ -61,6 +62,27 @@ def use_installed(report: Reporter, home: Path) -> Answer:
     else:
         boot_process.renew_code(home)  # after a reboot, the copy in the home is what runs
     return status
+
+
+def plan_installed(report: Reporter, home: Path) -> Answer:
+    """Report the changes that `use_installed` would bring, and return `hw.upgrade/1`."""
+    _check_unpinned(home)
+    running = Client(home, read_s=VERSION_TIMEOUT_S).fetch(Platform, "GET", "/v1/platform")["version"]
+    if other := other_installation(home):
+        raise Refused(f"cannot plan the update: the platform uses another installation, {other}", hint="use its `hw`")
+    if notes := own_notes(home, running):
+        report(notes, "yellow")
+    if missing := sorted(extra for extra in applied_extras(home) if not extras.is_available(extra)):
+        report(f"the configuration needs extras; run `{install_command(','.join(missing))}`", "yellow")
+    return plan_of(home, running, headworks.__version__, max(home_format(home), FORMAT))
+
+
+def _check_unpinned(home: Path) -> None:
+    if is_of_another_installation(home):
+        message = (
+            "cannot use the installed Headworks: `hw self-update` has pinned this platform to another installation"
+        )
+        raise Refused(message, hint="run `hw self-update FILE` instead")
 
 
 def _report_notes(report: Reporter, home: Path) -> None:

@@ -72,7 +72,7 @@ def upgrade(report: Reporter, home: Path, text: str, options: UpdateOptions, *, 
             report(f"warning: {environment.warning}", "yellow")
         report(f"Headworks {environment.name} installed in {span(time.monotonic() - started_at)}")
         format = _test_start(home, environment.python, environment.name, options)
-        plan = _plan(home, running, environment.name, format)
+        plan = plan_of(home, running.name, environment.name, format)
         _report_changes(report, home, running, environment.python)
         if options.only_plan:
             environment.folder.discard()
@@ -110,7 +110,7 @@ def _use_installation(
     python = str(directory / "bin/python")
     versions, running = _versions(home, may_be_on_trial=True)
     if running.python == python:
-        plan = _plan(home, running, running.name, _format(home))
+        plan = plan_of(home, running.name, running.name, home_format(home))
         return {**plan, "status": "done", "result": f"the platform already uses Headworks {running.name}"}
     if running.state == "trial" and hello(home) is None and not options.only_plan:  # it would never end
         _abort_trial(report, home, options)
@@ -124,7 +124,7 @@ def _use_installation(
     for version in versions.versions:
         if version.python == python and version.state == "good" and version is not running:
             return roll_back(report, home, version.name, options)
-    plan = _plan(home, running, directory.name, _test_start(home, python, directory.name, options))
+    plan = plan_of(home, running.name, directory.name, _test_start(home, python, directory.name, options))
     _report_changes(report, home, running, python)
     if options.only_plan:
         return plan
@@ -189,7 +189,7 @@ def roll_back(report: Reporter, home: Path, name: str | None, options: UpdateOpt
     _keep_extras(report, home, running, _python(home, chosen), options)
     for warning in rollback_warnings(home, chosen.name):
         report(warning, "yellow")
-    plan = _plan(home, running, chosen.name, _test_start(home, _python(home, chosen), chosen.name, options))
+    plan = plan_of(home, running.name, chosen.name, _test_start(home, _python(home, chosen), chosen.name, options))
     if errors := rejected_settings(home, _python(home, chosen)):
         heading = f"Headworks {chosen.name} rejects these settings. It may ignore them, or fail to restart their units."
         report("\n  ".join([heading, *errors]), "yellow")
@@ -217,7 +217,9 @@ def _abort_trial(report: Reporter, home: Path, options: UpdateOptions) -> Answer
             launcher.reject(record, f"rolled back by {login_name()}", time.time())
     _restart(home)
     versions, running = _versions(home)
-    return _follow(report, home, _plan(home, versions.versions[-1], running.name, _format(home)), running, options)
+    return _follow(
+        report, home, plan_of(home, versions.versions[-1].name, running.name, home_format(home)), running, options
+    )
 
 
 def _versions(home: Path, *, may_be_on_trial: bool = False) -> tuple[Versions, Version]:
@@ -263,13 +265,13 @@ def _test_start(home: Path, python: str, name: str, options: UpdateOptions) -> i
         scratch.discard()
 
 
-def _plan(home: Path, running: Version, name: str, format: int) -> Answer:
+def plan_of(home: Path, running: str, name: str, format: int) -> Answer:
     """Return `hw.upgrade/1`. Its `format` is that of the home, now and after the new version's trial."""
-    response = {"schema": "hw.upgrade/1", "app": OF_PLATFORM, "from": running.name, "to": name, "release": None}
-    return {**response, "request": None, "waves": [], "format": [_format(home), format]}
+    response = {"schema": "hw.upgrade/1", "app": OF_PLATFORM, "from": running, "to": name, "release": None}
+    return {**response, "request": None, "waves": [], "format": [home_format(home), format]}
 
 
-def _format(home: Path) -> int:
+def home_format(home: Path) -> int:
     """The format of the home; 0 if its platform has never started."""
     return format_of(home / Layout.STORE_FILE) if (home / Layout.STORE_FILE).exists() else 0
 
@@ -349,7 +351,7 @@ class _Follower:
 
     def _has_format(self, version: Version) -> bool:
         with suppress(Unavailable):  # the store is being migrated
-            if _format(self._home) >= self._format:
+            if home_format(self._home) >= self._format:
                 return True
         return time.time() > version.proved_at + MIGRATION_TIMEOUT_S
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from headworks import extras
-from headworks.config import ConfigError, load
+from headworks.config import Checks, ConfigError, load
 from headworks.connector_api.discovery import FoundPoint
 from headworks.connector_api.lists.device_lists import unpack
 from headworks.connector_api.registry import parse_address
@@ -26,6 +26,7 @@ from headworks.operations.first_chart.platform_text import StageDraft, platform_
 from headworks.operations.first_chart.tag_lists import discovered_list, given_list
 from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.streams.log.record_batch import Record
+from support.docs import ROOT
 
 ODD = [
     *("=1+1", "@SUM(A1)", "a;=1", '"', "#N/A", "# note", "spare", "quality", "", " ", "0.1 V", "2024-01-02", "null"),
@@ -170,3 +171,11 @@ def test_a_key_that_is_used_as_a_field_gets_the_form_that_works(tmp_path: Path) 
     with pytest.raises(ConfigError) as refusal:
         load(tmp_path)
     assert "write `key: Line1.Filler.Celsius` and `value > 90`" in refusal.value.errors[0].hint
+
+
+def test_the_hint_for_a_missing_extra_has_all_that_the_platform_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(extras, "is_available", lambda _: False)
+    with pytest.raises(ConfigError) as refusal:
+        load(ROOT / "examples/station", checks=Checks(machine=True))
+    (hint,) = {error.hint for error in refusal.value.errors if "is not installed" in error.message}
+    assert all(package in hint for package in ("pymodbus", "pyarrow", "duckdb", "xlsxwriter"))
