@@ -46,7 +46,7 @@ UNSYNCED = {
         "cli/remote/file_swap.py:_swap", "cli/remote/relocation.py:copy_file", "operations/first_chart/drafting.py:*",
     ),
     "locks, sockets and requests to a running process": (
-        "cli/remote/origins.py:changing", "host/portable_boot/__main__.py:main",
+        "cli/remote/origins.py:changing", "host/portable_boot/__main__.py:main", "historian/queries/limits.py:slot",
         "cli/topics/manage.py:repair_topic", "host/boot_process.py:__init__", "host/launcher.py:locked",
         "operations/releases/git_hooks.py:_push_lock",
         "connectors/parquet/runtime/target.py:open", "history/files/rewrite.py:exclusive",

@@ -2,6 +2,7 @@
 
 import ctypes
 import os
+import sys
 from contextlib import suppress
 
 from headworks.native import IS_LINUX
@@ -29,7 +30,7 @@ def anonymous_file(label: str) -> int:
 
 def limit_memory_growth(size_bytes: int) -> None:
     """On Linux, make allocations fail once this process has grown by that much, and kill it first if memory is low."""
-    if IS_LINUX:
+    if sys.platform == "linux" and IS_LINUX:
         import resource
 
         with open("/proc/self/statm", encoding="ascii") as statm:

@@ -65,7 +65,7 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
         for warning in warnings:
             catalog.warn(warning)
         consume = query_output.print_csv if as_csv else partial(query_output.show, cli)
-        guard, bounds = (check_topic, limits.Limits(REMOTE_DEADLINE_S)) if cli.is_restricted else (None, None)
+        guard, bounds = (check_topic, limits.QueryLimits(REMOTE_DEADLINE_S)) if cli.is_restricted else (None, None)
         engine.run(sql, catalog, memory, consume, guard=guard, zone=zone, limits=bounds, on_last_row=slot.close)
 
 

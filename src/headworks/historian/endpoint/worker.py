@@ -87,7 +87,7 @@ class Worker:
                 consume,
                 guard=check_topic,
                 zone=zone_of(self._client),
-                limits=limits.Limits(pool.DEADLINE_S, SPILL_BYTES_MAX),
+                limits=limits.QueryLimits(pool.DEADLINE_S, SPILL_BYTES_MAX),
                 session=engine.ClientSession(rewrite, job.settings["timezone"], job.only_describes),
             )
         return columns, tables.warnings

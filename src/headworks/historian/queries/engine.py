@@ -17,7 +17,7 @@ import pyarrow as pa
 
 from headworks.errors import Error, Refused
 from headworks.foundation.sizes import size
-from headworks.historian.queries.limits import Limits, deadline
+from headworks.historian.queries.limits import QueryLimits, deadline
 from headworks.historian.queries.macros import expand_macros
 from headworks.historian.queries.narrowing import narrowed
 from headworks.historian.queries.resampled import FUNCTION, replace_calls, request_of
@@ -71,7 +71,7 @@ def run(
     *,
     guard: Guard | None = None,
     zone: PlatformZone = _UTC,
-    limits: Limits | None = None,
+    limits: QueryLimits | None = None,
     on_last_row: Callable[[], None] = lambda: None,
     session: ClientSession | None = None,
 ) -> None:
@@ -145,7 +145,7 @@ def memory_bytes(memory: str) -> int:
 
 @contextmanager
 def _session(
-    catalog: TableCatalog, memory: str, zone: PlatformZone, limits: Limits | None
+    catalog: TableCatalog, memory: str, zone: PlatformZone, limits: QueryLimits | None
 ) -> Iterator[duckdb.DuckDBPyConnection]:
     """A new database, in a transaction. Translates the errors of the block."""
     memory_bytes(memory)

@@ -32,7 +32,7 @@ STUCK_S = 10.0  # after the deadline
 SLOTS = 2
 
 
-class Limits(NamedTuple):
+class QueryLimits(NamedTuple):
     """The limits of one query. It runs on one thread."""
 
     deadline_s: float
@@ -56,7 +56,7 @@ def restrict_process(working_bytes: int) -> None:
 
 
 @contextmanager
-def deadline(limits: Limits, scratch: Path) -> Iterator[None]:
+def deadline(limits: QueryLimits, scratch: Path) -> Iterator[None]:
     """Interrupt the block when its time is up, as Ctrl-C would. Use it only in the main thread.
 
     A single call such as `sleep_ms(1e9)` cannot be interrupted. The process then deletes `scratch` and exits.

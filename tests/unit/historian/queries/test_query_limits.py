@@ -19,7 +19,7 @@ limits.restrict_process(engine.memory_bytes("64MB"))
 limits.STUCK_S = 1.0
 for deadline_s, sql in zip(sys.argv[2::2], sys.argv[3::2]):
     catalog = tables.TableCatalog(None, print, Path(sys.argv[1]), scan.Scan())
-    bounds = limits.Limits(float(deadline_s), 4 << 20)
+    bounds = limits.QueryLimits(float(deadline_s), 4 << 20)
     try:
         engine.run(sql, catalog, "64MB", lambda result: print(len(list(result.rows)), flush=True), limits=bounds)
     except Error as error:
