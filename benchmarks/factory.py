@@ -4,6 +4,7 @@
     python benchmarks/factory.py --soak                 # ten minutes; fails below the full rate, or if memory grows
     python benchmarks/factory.py --collect modbus       # only the comparison with Telegraf, for one protocol
     python benchmarks/factory.py --alone --overload     # then saturate the MQTT source, and let it recover
+    python benchmarks/factory.py --dashboard            # with ten panels that query the SQL endpoint every 5 s
 
 The count and the sum of each source's values are verified in the archive, and the count in PostgreSQL. The simulators,
 Mosquitto and PostgreSQL are not measured. If Telegraf is on PATH, both also collect each protocol on its own.
@@ -36,6 +37,7 @@ import machine
 import psutil
 import psycopg
 import yaml
+from sql_dashboard import refreshing
 
 from headworks.client import Client
 from headworks.streams.address import bootstrap_of
@@ -47,6 +49,7 @@ from support.processes import started
 
 HERE = Path(__file__).resolve().parent
 PATIENCE_S, SAMPLE_S = 300, 5
+PANELS = 10
 OVERLOAD = 25  # times the usual rate of MQTT messages
 SOAK_S, SOAK_RATE_MIN, SOAK_GROWTH_MAX = 600, 0.99, 0.05  # the last two are fractions
 Events = list[tuple[str, float]]  # the key and time of spikes or alarms
@@ -73,6 +76,7 @@ class Factory(NamedTuple):
     mqtt_port: int
     database: str  # empty if the factory only collects
     simulators: dict[str, devices.Simulator]  # by the field that they account for
+    sql_port: int = 0  # of the endpoint, if it has one
 
     def set_rate(self, rate: int) -> None:
         for simulator in self.simulators.values():
@@ -135,6 +139,8 @@ def write_configuration(plant: Factory) -> list[str]:
         "plc": f"opc.tcp://127.0.0.1:{plant.opcua_port}",
         "database": plant.database,
     }
+    if plant.sql_port:
+        config["sql"] = {"listen": f"127.0.0.1:{plant.sql_port}"}
     if not plant.database:
         config["stages"] = {source.stage: config["stages"][source.stage] for source in plant.sources}
         config["stages"]["archive"] = {"from": "readings", "to": "parquet:archive/?every=10s"}
@@ -183,6 +189,13 @@ def headworks(plant: Factory, alarms: Events) -> Iterator[int]:
         reader.start()
         stack.callback(reader.join)
         stack.callback(done.set)
+        if plant.sql_port:
+            token = hw("access", "add", "grafana", "--role", "viewer", "--token").split()[-1]
+            url = f"postgresql://grafana:{token}@127.0.0.1:{plant.sql_port}/headworks"
+            times_s = stack.enter_context(refreshing(url, [*map(devices.tag_name, range(PANELS))]))
+            stack.callback(
+                lambda: print(f"A refresh took {statistics.median(times_s):.1f} s, at most {max(times_s):.1f} s.\n")
+            )
         yield int((home / "runtime/boot/pid").read_text().split()[0])
 
 
@@ -309,7 +322,8 @@ def soak_failures(measured: Measurement, remarks: list[str]) -> list[str]:
 
 def run(contender: Callable, options: argparse.Namespace, remarks: list[str]) -> tuple[Measurement, dict[str, float]]:
     spikes, alarms, is_platform = Events(), Events(), contender is headworks
-    with factory(niceness=options.niceness, is_mixed=options.mixed) as plant:
+    with factory(niceness=options.niceness, is_mixed=options.mixed) as collecting:
+        plant = collecting._replace(sql_port=free_port()) if options.dashboard else collecting
         with contender(plant, alarms) as root:
             plant.set_rate(1)
             plant.simulators["celsius"].rate.value = options.mqtt_rate
@@ -399,12 +413,13 @@ def main() -> None:
     parser.add_argument("--overload", action="store_true", help="afterwards, saturate the MQTT source")
     parser.add_argument("--soak", action="store_true", help="run alone, and require the full rate and flat memory")
     parser.add_argument("--mixed", action="store_true", help="run alone, with four OPC UA types and 2 %% bad readings")
+    parser.add_argument("--dashboard", action="store_true", help="run alone, while a dashboard queries the history")
     parser.add_argument("--mqtt-rate", type=int, default=1, help="messages per second of each sensor")
     parser.add_argument("--niceness", type=int, default=0, help="of the simulators; -10 keeps their rate on a busy CPU")
     parser.add_argument("--collect", nargs="+", choices=SOURCES, help="only compare the collection of these protocols")
     options = parser.parse_args()
     options.seconds = options.seconds or (SOAK_S if options.soak else 60)
-    options.alone |= options.soak or options.mixed
+    options.alone |= options.soak or options.mixed or options.dashboard
     print(f"{machine.describe()}\n")
     if not options.collect:
         compare_factories(options)

@@ -36,6 +36,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # command: expected output lines
     "recovery --megabytes 10 --rounds 1 --interval 1": ("| increment (median) |", "| recovery from the kit |"),
     "query --rounds 1 --records 5000": ("| hw query ÷ peer |",),
     "history --days 1 --rounds 1": ("| 1 | bytes per reading |",),
+    "sql_dashboard --days 4": ("| later queries |",),
     "history_changes --days 1 --millions 1": ("| correct one key |", "| join the hours of that day |"),
     "reports --meters 10": ("| 31 days of 10 meters |",),
     "quiet_rules --seconds 2": ("| 50 |",),
