@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import csv
 import re
+import shlex
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import IO, NamedTuple
 
@@ -38,6 +39,9 @@ class CsvOptions(NamedTuple):
     nulls: tuple[str, ...] = ()
     key_column: str | None = None
     fields: tuple[str, ...] = ()
+    sheet: str | None = None
+    repeated_hour: str | None = None
+    skipped_hour: str | None = None
 
 
 class CsvRow(NamedTuple):
@@ -63,13 +67,18 @@ class Sheet(NamedTuple):
 
 
 class TableLayout(NamedTuple):
-    """The position and shape of the table. Unnamed columns have an empty name."""
+    """The position and shape of the table. Unnamed columns have an empty name.
+
+    `last_line` is the user's choice, and `end_line` the detected end of the data.
+    """
 
     delimiter: str
     names: list[str]
     data_line: int
     last_line: int | None
     title_rows: int
+    end_line: int | None = None
+    warning: str = ""
 
     def fits(self, row: CsvRow) -> bool:
         """Whether the row has a cell for every column, and only empty cells after them."""
@@ -78,10 +87,10 @@ class TableLayout(NamedTuple):
     def rows(self, file: IO[str]) -> Iterator[CsvRow]:
         """Yield the data rows. Raises Refused for one with missing or extra fields."""
         count, row = len(self.names), None
-        for row in read_rows(file, self.delimiter, self.last_line):
+        for row in read_rows(file, self.delimiter, self.last_line or self.end_line):
             if row.line >= self.data_line:
                 if not self.fits(row):
-                    hint = "repair the line, omit a footer with --last-line, or check --delimiter and --header-line"
+                    hint = f"repair the line, end before it with `--last-line {row.line - 1}`, or check --delimiter"
                     raise Refused(f"expected {count} fields on line {row.line}, found {len(row.cells)}", hint=hint)
                 yield CsvRow(row.line, row.cells[:count])
         if row and row.line > self.data_line and not self.last_line and TOTAL.fullmatch(row.cells[0].strip()):
@@ -89,8 +98,31 @@ class TableLayout(NamedTuple):
             raise Refused(f"line {row.line} looks like a totals row", hint=hint)
 
 
-def detect_layout(file: IO[str], options: CsvOptions) -> TableLayout:
-    """Return the only plausible layout, or raise Refused."""
+def detect_layout(file: IO[str], options: CsvOptions, *, numbers_repeats: bool = False) -> TableLayout:
+    """Return the only plausible layout, or raise Refused. With `numbers_repeats`, a second `kWh` becomes `kWh_2`."""
+    layout = _detect(file, options)
+    if (names := numbered(layout.names)) == layout.names:
+        return layout
+    repeated, new = next(pair for pair in zip(layout.names, names, strict=True) if pair[0] != pair[1])
+    if numbers_repeats:
+        return layout._replace(names=names, warning=f"the second column {repeated[:80]!r} is called {new[:80]!r}")
+    header = [row.line for row in islice(read_rows(file, layout.delimiter, None, strict=False), layout.title_rows + 2)]
+    line = options.header_line or max((line for line in header if line < layout.data_line), default=1)
+    listed = shlex.quote(",".join(name.replace(",", "") for name in names)) if len(names) <= 30 else "a,b,c"
+    hint = f"rename the columns with `--header-line {line} --columns {listed}`"
+    raise Refused(f"the column name {repeated[:80]!r} occurs twice on line {line}", hint=hint)
+
+
+def numbered(names: Sequence[str]) -> list[str]:
+    """Give repeated names a number."""
+    counts, unique = Counter[str](), list[str]()
+    for name in names:
+        counts[name] += 1
+        unique.append(f"{name}_{counts[name]}" if name and counts[name] > 1 else name)
+    return unique
+
+
+def _detect(file: IO[str], options: CsvOptions) -> TableLayout:
     if re.match(r'"?TOA5"?,', next(_lines(file), "")) and not options.columns:  # by Campbell Scientific's loggers
         options = options._replace(header_line=options.header_line or 2, data_line=options.data_line or 5)
     declared = re.fullmatch(r'"?sep=(.)"?\r?\n?', next(_lines(file), ""))  # an Excel convention
@@ -120,7 +152,7 @@ def detect_layout(file: IO[str], options: CsvOptions) -> TableLayout:
     best, *others = [layout for rank, layout in layouts if rank == min(layouts)[0]]
     if others:
         message = f"the delimiter could be {best.delimiter!r} or {others[0].delimiter!r}"
-        raise Refused(message, hint="choose one with --delimiter")
+        raise Refused(message, hint=f"choose one, as with `--delimiter {shlex.quote(best.delimiter)}`")
     return best
 
 
@@ -139,9 +171,6 @@ def _layout(delimiter: str, rows: list[CsvRow], options: CsvOptions) -> TableLay
     names = [" ".join(cell.split()) for cell in cells]
     if len(names) < rows[min(index + 1, len(rows) - 1)].width or len(names) > len(header.cells):
         raise Refused("the number of column names does not match the number of fields", hint=_HEADER_HINT)
-    if duplicates := [name for name, count in Counter(names).items() if name and count > 1]:
-        hint = f"rename the columns with `--header-line {header.line} --columns a,b,c`"
-        raise Refused(f"the column name {duplicates[0][:80]!r} occurs twice", hint=hint)
     data_line = header.line + bool(options.header_line or not options.columns)
     return TableLayout(delimiter, names, max(options.data_line or 0, data_line), options.last_line, index)
 
@@ -152,11 +181,18 @@ def _find_header(rows: list[CsvRow]) -> int:
     width = max(row.width for row in rows if len(row.cells) == length)
     index, header = next((index, row) for index, row in enumerate(rows) if row.width >= width)
     if _has_values(header):
-        raise Refused(f"line {header.line} looks like data rather than a header", hint=_HEADER_HINT)
+        names = ",".join(f"column_{number}" for number in range(1, width + 1)) if width <= 30 else "a,b,c"
+        start = f"--data-line {header.line} " if header.line > 1 else ""
+        hint = (
+            f"name the columns with `{start}--columns {names}`, "
+            f"or confirm the header with `--header-line {header.line}`"
+        )
+        raise Refused(f"line {header.line} looks like data rather than a header", hint=hint)
     if index:
         is_set_apart = rows[index - 1].line < header.line - 1
         if not is_set_apart and not any(map(_has_values, rows[index + 1 : index + 5])):
-            raise Refused(f"the header could be on line {rows[0].line} or line {header.line}", hint=_HEADER_HINT)
+            hint = f"choose one, as with `--header-line {header.line}`; also check --delimiter"
+            raise Refused(f"the header could be on line {rows[0].line} or line {header.line}", hint=hint)
     return index
 
 

@@ -41,6 +41,19 @@ def displayed(number: float, code: str, decimal: str, epoch: datetime) -> str:
     return sign + literals[0] + text.replace(".", decimal) + "".join(literals[1:])
 
 
+def stored(number: float, code: str, decimal: str, epoch: datetime) -> str:
+    """A reading, which is the number itself, whatever unit its format shows. A time of day has no date."""
+    patterns, _, symbols = _parse(code)
+    if re.search("[dmyhs]", symbols.lower()):
+        elapsed = timedelta(milliseconds=round(number * 86_400_000))
+        if not 0 <= number <= 1:
+            return (epoch + elapsed).isoformat(" ").removesuffix(" 00:00:00")
+        return "24:00:00" if elapsed.days else (epoch + elapsed).time().isoformat()
+    if number.is_integer() and abs(number) < 10**15:
+        return f"{number:.0f}".zfill(len(code) if patterns == [code] and not code.strip("0") else 0)
+    return repr(number).replace(".", decimal)
+
+
 def _padded(number: Decimal, pattern: str) -> str:
     whole, _, fraction = f"{number:f}".partition(".")
     before, _, after = pattern.partition(".")

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Hashable, Sequence
-from datetime import datetime, tzinfo
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable, Sequence
+from datetime import datetime
 from itertools import pairwise
 from typing import NamedTuple
 
 from headworks.errors import Refused
+from headworks.tabular.times import TimeReader
 
+NEAR_MS = 30 * 60_000
 HOURS_MS = 4 * 3_600_000  # rows that are further apart belong to different clock changes
 
 
@@ -19,6 +21,7 @@ class RepeatedTime(NamedTuple):
     series: Hashable
     first_ms: int
     second_ms: int
+    line: int
 
 
 class RowOrder(NamedTuple):
@@ -28,7 +31,7 @@ class RowOrder(NamedTuple):
     falls: int = 0
 
 
-def resolve_repeated(rows: Sequence[RepeatedTime], order: RowOrder, zone: tzinfo) -> list[int]:
+def resolve_repeated(rows: Sequence[RepeatedTime], order: RowOrder, times: TimeReader) -> list[int]:
     """The instant of each row. Raises Refused unless its series, or the whole file, passes the hour exactly twice."""
     forward, backward = max(order), min(order)
     changes = _by_clock_change(rows)
@@ -38,19 +41,58 @@ def resolve_repeated(rows: Sequence[RepeatedTime], order: RowOrder, zone: tzinfo
         by_series = defaultdict[Hashable, list[int]](list)
         for index in indices:
             by_series[rows[index].series].append(index)
-        passes = [(own, _turn([rows[index].first_ms for index in own])) for own in by_series.values()]
-        if not all(turn for _, turn in passes) and backward <= len(changes):  # the file is sorted by time
-            passes = [(indices, _only_fall([rows[index].first_ms for index in indices]))]
-        for own, turn in passes:
-            if not turn or (backward > len(changes) and forward < 2 * backward):
-                local = datetime.fromtimestamp(rows[own[0]].first_ms / 1000, zone)
-                raise Refused(
-                    f"{local:%Y-%m-%d %H:%M} occurs twice in {zone}, and the order of the rows is inconclusive",
-                    hint="if the device ignores daylight saving time, use a fixed offset such as `zone=+01:00`",
-                )
-            resolved |= {index: rows[index].first_ms for index in own[:turn]}
-            resolved |= {index: rows[index].second_ms for index in own[turn:]}
+        passes = [(own, _first_pass([rows[index] for index in own], times)) for own in by_series.values()]
+        if any(marks is None for _, marks in passes) and backward <= len(changes):  # the file is sorted by time
+            passes = [(indices, _until_only_fall([rows[index].first_ms for index in indices]))]
+        for own, marks in passes:
+            if marks is None or (any(marks) and backward > len(changes) and forward < 2 * backward):
+                raise _inconclusive(rows[own[0]], times)
+            for index, is_first in zip(own, marks, strict=True):
+                resolved[index] = rows[index].first_ms if is_first else rows[index].second_ms
     return [resolved[index] for index in range(len(rows))]
+
+
+def resolve_in_sequence(rows: Iterable[RepeatedTime], times: TimeReader) -> dict[int, int]:
+    """Takes all rows of a file, and returns the instants of the repeated ones by line.
+
+    A logger's file may end within the hour. So if each row is close to the previous one, that decides, unless the
+    times then jump by an hour although the file has one row for each series and time.
+    """
+    repeated, nearest = list[RepeatedTime](), dict[int, int]()
+    rises = falls = previous_ms = 0
+    previous = None
+    is_dense, has_jump, has_twins = True, False, False
+    for row in rows:
+        nearest_ms = row.first_ms if previous and 2 * previous_ms < row.first_ms + row.second_ms else row.second_ms
+        is_near = previous is not None and -NEAR_MS < nearest_ms - previous_ms <= NEAR_MS
+        if row.first_ms < row.second_ms:
+            repeated.append(row)
+            nearest[row.line] = nearest_ms
+            is_dense &= is_near
+        elif previous:
+            has_jump |= previous.line in nearest and not is_near
+            has_twins |= row[:2] == previous[:2]
+        if previous:
+            rises += row.first_ms > previous.first_ms
+            falls += row.first_ms < previous.first_ms
+        previous, previous_ms = row, nearest_ms
+    if is_dense and (has_twins or not has_jump):
+        return nearest
+    try:
+        return dict(zip(nearest, resolve_repeated(repeated, RowOrder(rises, falls), times), strict=True))
+    except Refused:
+        if is_dense:
+            return nearest
+        raise
+
+
+def _inconclusive(row: RepeatedTime, times: TimeReader) -> Refused:
+    local = datetime.fromtimestamp(row.second_ms / 1000, times.zone)
+    return Refused(
+        f"line {row.line}: {local:%Y-%m-%d %H:%M} occurs twice in {times.zone}, "
+        "and the order of the rows is inconclusive",
+        hint=f"{times.fixed_offset_hint(row.first_ms)}; otherwise add `--repeated-hour first`, second or skip",
+    )
 
 
 def _by_clock_change(rows: Sequence[RepeatedTime]) -> list[list[int]]:
@@ -62,11 +104,26 @@ def _by_clock_change(rows: Sequence[RepeatedTime]) -> list[list[int]]:
     return changes
 
 
-def _turn(times_ms: list[int]) -> int:
-    """The index at which one series starts its second pass, or 0. An hourly series has the same time twice."""
-    return 1 if times_ms == times_ms[:1] * 2 else _only_fall(times_ms)
+def _first_pass(rows: Sequence[RepeatedTime], times: TimeReader) -> list[bool] | None:
+    """Whether each row of one series is from the first pass of the hour.
+
+    A file that is sorted by local time has each time twice in a row: 02:00, 02:00, 02:15, 02:15. With the ends of
+    intervals, the rows include the end of the hour, and either its start or its end occurs only once.
+    """
+    times_ms = [row.first_ms for row in rows]
+    if times_ms != sorted(times_ms):
+        return _until_only_fall(times_ms)
+    counts = Counter(times_ms)
+    marks = [index == 0 or times_ms[index - 1] != time_ms for index, time_ms in enumerate(times_ms)]
+    has_end = times.is_end_of_repetition(rows[-1].second_ms)
+    if has_end and counts[times_ms[-1]] == 1:
+        marks[-1] = False
+        del counts[times_ms[-1]]
+    elif has_end and counts[times_ms[0]] == 1:
+        del counts[times_ms[0]]
+    return marks if set(counts.values()) <= {2} else None
 
 
-def _only_fall(times_ms: list[int]) -> int:
+def _until_only_fall(times_ms: list[int]) -> list[bool] | None:
     falls = [index for index, (before, after) in enumerate(pairwise(times_ms), 1) if after < before]
-    return falls[0] if len(falls) == 1 else 0
+    return [index < falls[0] for index in range(len(times_ms))] if len(falls) == 1 else None

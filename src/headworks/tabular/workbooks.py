@@ -11,19 +11,21 @@ import posixpath
 import re
 import zipfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from xml.etree.ElementTree import Element, TreeBuilder
 from xml.parsers import expat
 
 from headworks.errors import Refused
 from headworks.tabular.layout import STRUCK, CsvRow
-from headworks.tabular.number_formats import BUILT_IN, displayed
+from headworks.tabular.number_formats import BUILT_IN, displayed, stored
 from headworks.tabular.xml_parsers import parser_without_entities
 
 XML_BYTES_MAX = 32 << 20  # of all parts that are read, after decompression
-ELEMENTS_MAX = 1_000_000  # of all parts
+EXPORT_XML_BYTES_MAX = 160 << 20
+ELEMENTS_MAX = 1_000_000  # of all parts; for an export, of those in memory
 CELLS_MAX = 2_000_000  # including merged cells, and empty ones to the left of a value
+ROWS_MAX = 1 << 20  # as in Excel
 TEXT_CHARS_MAX = 32 << 20  # of all cells, which can share one long string
 NOT_CALCULATED = "#CALC!"  # replaces a formula without a stored result
 _DAMAGED = (
@@ -32,11 +34,16 @@ _DAMAGED = (
 Grid = dict[int, dict[int, str]]  # by row and column, both from 1
 
 
-def read_workbook(content: bytes, sheet: str | None, decimal: str) -> dict[str, list[CsvRow]]:
-    """The non-blank rows of one sheet, or of all visible ones. Numbers get the separator `decimal`. Raises Refused."""
+def read_workbook(
+    content: bytes, sheet: str | None, decimal: str, *, is_export: bool = False
+) -> dict[str, list[CsvRow]]:
+    """The non-blank rows of one sheet, or of all visible ones. Numbers get the separator `decimal`. Raises Refused.
+
+    An export of readings may be larger, and its numbers are read as stored rather than as displayed.
+    """
     try:
         with zipfile.ZipFile(io.BytesIO(content)) as archive:
-            return _Workbook(archive, decimal).sheets(sheet)
+            return _Workbook(archive, decimal, is_export).sheets(sheet)
     except _DAMAGED:
         raise Refused("it is not a valid XLSX workbook", hint="save it as XLSX without a password, or as CSV") from None
 
@@ -51,14 +58,14 @@ class _Allowance:
     def spend(self, amount: int) -> None:
         self._remaining -= amount
         if self._remaining < 0:
-            raise Refused(self._message, hint="select one sheet with `sheet=NAME`, or export it as CSV")
+            raise Refused(self._message, hint="select one sheet, or export it as CSV")
 
 
 class _Workbook:
-    def __init__(self, archive: zipfile.ZipFile, decimal: str) -> None:
-        self._decimal = decimal
+    def __init__(self, archive: zipfile.ZipFile, decimal: str, is_export: bool) -> None:
+        self._decimal, self._is_export = decimal, is_export
         self._archive = archive
-        self._bytes = _Allowance(XML_BYTES_MAX, "bytes of XML")
+        self._bytes = _Allowance(EXPORT_XML_BYTES_MAX if is_export else XML_BYTES_MAX, "bytes of XML")
         self._elements = _Allowance(ELEMENTS_MAX, "XML elements")
         self._cells = _Allowance(CELLS_MAX, "cells")
         self._characters = _Allowance(TEXT_CHARS_MAX, "characters")
@@ -73,7 +80,7 @@ class _Workbook:
             path = posixpath.normpath(posixpath.join("/xl", relation.attrib["Target"])).lstrip("/")
             self._paths[relation.attrib["Id"]] = path
             if relation.attrib["Type"].endswith("/sharedStrings"):
-                self._strings = [_rich_text(item) for item in self._parse(path)]
+                self._parse(path, "si", lambda item: self._strings.append(_rich_text(item)))
             elif relation.attrib["Type"].endswith("/styles"):
                 styles = self._parse(path)
                 self._formats = dict(enumerate(_number_formats(styles)))
@@ -87,8 +94,11 @@ class _Workbook:
         names = [selected] if selected else visible
         return {name: list(self._rows(self._paths[sheets[name].attrib["id"]])) for name in names}
 
-    def _parse(self, path: str) -> Element:
-        """Namespace prefixes are dropped, because they differ between programs."""
+    def _parse(self, path: str, repeated: str = "", consume: Callable[[Element], None] = lambda _: None) -> Element:
+        """Namespace prefixes are dropped, because they differ between programs.
+
+        Each element with the tag `repeated` is passed to `consume`, and then emptied to save memory.
+        """
         part = self._archive.getinfo(path)
         if part.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
             raise ValueError("unsupported compression")
@@ -99,26 +109,40 @@ class _Workbook:
             self._elements.spend(1)
             builder.start(_local(tag), {_local(name): value for name, value in attributes.items()})
 
+        def end(tag: str) -> None:
+            if (element := builder.end(_local(tag))).tag == repeated:
+                consume(element)
+                self._elements.spend(1 - len(list(element.iter())) if self._is_export else 0)
+                element.clear()
+
         parser = parser_without_entities()
         parser.buffer_text = True
         parser.StartElementHandler = start
-        parser.EndElementHandler = lambda tag: builder.end(_local(tag))
+        parser.EndElementHandler = end
         parser.CharacterDataHandler = builder.data
         with self._archive.open(part) as file:
-            parser.Parse(file.read(part.file_size), True)
+            while chunk := file.read(1 << 20):  # zipfile stops at the declared size
+                parser.Parse(chunk, False)
+            parser.Parse(b"", True)
         return builder.close()
 
     def _rows(self, path: str) -> Iterator[CsvRow]:
-        sheet = self._parse(path)
         grid = Grid()
         line = 0
-        for row in sheet.iterfind("sheetData/row"):
+
+        def add_row(row: Element) -> None:
+            nonlocal line
             line = int(row.get("r", line + 1))
             column = 0
             for cell in row.findall("c"):
                 column = _position(cell.attrib["r"])[1] if "r" in cell.attrib else column + 1
                 is_struck = int(cell.get("s", 0)) in self._struck_styles
                 self._put(grid, line, column, _marked(self._text(cell), is_struck))
+            if self._is_export and not 0 < line <= ROWS_MAX:
+                raise ValueError("invalid row number")
+            self._cells.spend(len(grid.get(line, ())) if self._is_export else 0)
+
+        sheet = self._parse(path, "row", add_row)
         for merged in sheet.iterfind("mergeCells/mergeCell"):  # a merged cell applies to each of its rows
             first, _, last = merged.attrib["ref"].partition(":")
             top, column = _position(first)
@@ -127,7 +151,7 @@ class _Workbook:
             for line in filter(grid.__contains__, lines):
                 self._put(grid, line, column, grid.get(top, {}).get(column, ""))
         for line, cells in sorted(grid.items()):
-            self._cells.spend(max(cells))
+            self._cells.spend(max(cells) - (len(cells) if self._is_export else 0))
             yield CsvRow(line, [cells.get(column, "") for column in range(1, max(cells) + 1)])
 
     def _put(self, grid: Grid, line: int, column: int, text: str) -> None:
@@ -148,7 +172,8 @@ class _Workbook:
             return "true" if value in ("1", "true") else "false"
         if kind != "n":
             return value
-        return displayed(float(value), self._formats.get(int(cell.get("s", 0)), ""), self._decimal, self._epoch)
+        show = stored if self._is_export else displayed
+        return show(float(value), self._formats.get(int(cell.get("s", 0)), ""), self._decimal, self._epoch)
 
 
 def _number_formats(styles: Element) -> Iterator[str]:

@@ -212,6 +212,7 @@ def test_a_load_without_any_known_field_is_reported(history):
     assert not history.load(row("a", 2, kwh=2, volts=230)).warnings
     (warning,) = history.load(row("a", 3, Energy=3)).warnings
     assert "none of the history's fields (kwh, volts)" in warning
+    assert not history.load(row("new device", 3, celsius=3)).warnings
 
 
 def test_a_retype_repairs_a_column_that_became_a_string(history):

@@ -24,6 +24,17 @@ _OPTIONS = (
         "--field", "fields", multiple=True, metavar="NAME=DEFINITION", help="CSV: as in `fields`. Repeatable."
     ),
     click.option("--null", "nulls", multiple=True, metavar="TEXT", help="CSV: marks a missing value. Repeatable."),
+    click.option("--sheet", metavar="NAME", help="XLSX: the sheet to read, if several have cells."),
+    click.option(
+        "--repeated-hour",
+        type=click.Choice(["first", "second", "skip"]),
+        help="The meaning of a local time that occurs twice (default: from the order of the rows).",
+    ),
+    click.option(
+        "--skipped-hour",
+        type=click.Choice(["shift", "skip"]),
+        help="Move a local time that does not exist an hour on, or omit its row.",
+    ),
 )
 
 

@@ -65,6 +65,9 @@ def history(cli: CliContext, name: str) -> None:
 @click.option("--where", metavar="CONDITION", help="Only the rows that meet a condition in DuckDB's SQL.")
 @click.option("--delete", is_flag=True, help="Delete the rows.")
 @click.option("--set", "assignments", multiple=True, metavar="COLUMN=EXPRESSION", help="Change values. Repeatable.")
+@click.option(
+    "--names", type=click.File("rb"), metavar="FILE", help="Rename keys by a list with the columns `old,key`."
+)
 @click.option("--deduplicate", is_flag=True, help="Delete repeated copies of readings.")
 @click.option("--retype", "types", multiple=True, metavar="COLUMN=TYPE", help="Change a field's type. Repeatable.")
 @click.option("--undo", type=click.IntRange(min=1), metavar="NUMBER", help="Revert a load or correction.")
@@ -91,6 +94,7 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
     from headworks.operations.listener import ThrottledProgress
 
     period = period_of(history_zone(cli), choice["start"], choice["end"])
+    choice["names"] = choice["names"] and _new_keys(choice["names"])
     run_change(cli, name, _Change(partial(_edit, choice, period)), choice, ThrottledProgress(cli.message))
 
 
@@ -120,9 +124,7 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
 @click.option("--from", "start", metavar="TIME", help="Only readings from this time on.")
 @click.option("--until", "end", metavar="TIME", help="Only readings before this time.")
 @click.option(
-    "--repeated-hour",
-    type=click.Choice(["first", "second", "skip"]),
-    help="The meaning of a local time that occurs twice (default: from the order of the rows).",
+    "--names", type=click.File("rb"), metavar="FILE", help="A list of new names: `old,key` or `old,key,field`."
 )
 @csv_options
 @click.option("--replace", is_flag=True, help="Overwrite stored values that differ, instead of refusing the files.")
@@ -132,7 +134,7 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
 @output_options
 @click.pass_obj
 def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: Any) -> None:
-    """Import past readings from CSV or Parquet files.
+    """Import past readings from CSV, XLSX or Parquet files.
 
     Writes to the topic's archive, and skips the readings that it already has. Nothing is written unless all files are
     valid. --key-column, --field, --string and --null also apply to Parquet. Times are in the platform's zone.
@@ -148,6 +150,7 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
     if choice["stamped"] == "end" and not interval_ms:
         raise click.UsageError("--stamped end needs the length of the interval, such as --interval 15m")
     require_query_extra(cli, "load the files")
+    from headworks.historian.loads.names import read_names
     from headworks.historian.loads.readings import Exports
     from headworks.historian.loads.shapes import ExportOptions
     from headworks.history.changes.load import Load
@@ -158,6 +161,7 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
     choice["csv"] = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})
     choice["period"] = period_of(zone, choice["start"], choice["end"])
     choice["stamp_offset_ms"] = interval_ms if choice["stamped"] == "end" else 0
+    choice["names"] = choice["names"] and read_names(choice["names"])
     options = ExportOptions(**{option: choice[option] for option in ExportOptions._fields})
     exports = Exports(files, options, zone.rules, progress)
     edit = Load(
@@ -166,6 +170,7 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
         replace=choice["replace"],
         fills_gaps=choice["fill_gaps"],
         interval_ms=interval_ms,
+        explain=exports.explain,
     )
 
     def details() -> Answer:
@@ -193,8 +198,8 @@ def _interval_ms(text: str | None) -> int | None:
 
 
 def _check_usage(choice: Mapping[str, Any]) -> None:
-    if sum(bool(choice[action]) for action in ("delete", "assignments", "deduplicate", "types", "undo")) != 1:
-        raise click.UsageError("use exactly one of --delete, --set, --deduplicate, --retype and --undo")
+    if sum(bool(choice[action]) for action in ("delete", "assignments", "names", "deduplicate", "types", "undo")) != 1:
+        raise click.UsageError("use exactly one of --delete, --set, --names, --deduplicate, --retype and --undo")
     texts = [*choice["keys"], *choice["assignments"], *choice["types"], choice["where"], choice["end"]]
     if any(text is not None and (not text.strip() or re.search("[\ud800-\udfff]", text)) for text in texts):
         raise click.UsageError("an option is empty, or is not valid UTF-8")
@@ -206,8 +211,17 @@ def _check_usage(choice: Mapping[str, Any]) -> None:
         raise click.UsageError(
             "specify the start of the range with --from; use `--from earliest` for the whole history"
         )
-    if choice["replace"] and not choice["assignments"]:
-        raise click.UsageError("--replace needs --set")
+    if choice["replace"] and not (choice["assignments"] or choice["names"]):
+        raise click.UsageError("--replace needs --set or --names")
+
+
+def _new_keys(file: IO[bytes]) -> dict[str, str]:
+    from headworks.historian.loads.names import read_names
+
+    names = read_names(file)
+    if any(name.field for name in names.values()):
+        raise Refused(f"cannot use {file.name}: a correction renames only keys", hint="remove the column `field`")
+    return {old: name.key for old, name in names.items()}
 
 
 def _edit(choice: Mapping[str, Any], period: range, journal: Journal) -> Edit:
@@ -219,6 +233,8 @@ def _edit(choice: Mapping[str, Any], period: range, journal: Journal) -> Edit:
         return Undo(journal, choice["undo"])
     if choice["types"]:
         return edits.Retype(_assigned("--retype", choice["types"], "celsius=float"))
+    if choice["names"]:
+        return edits.Rename(selection, choice["names"], replace=choice["replace"])
     if choice["assignments"]:
         assignments = _assigned("--set", choice["assignments"], "kwh = kwh / 10")
         return edits.Update(selection, assignments, replace=choice["replace"])

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import shutil
 import tempfile
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from datetime import datetime, timedelta, tzinfo
 from functools import reduce
-from typing import IO
+from itertools import chain
+from typing import IO, Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -18,19 +21,26 @@ from headworks.connector_api.fields import FieldRule, parse_rule
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
-from headworks.historian.loads.cells import CsvCells, ParquetCells, open_cells
-from headworks.historian.loads.shapes import ExportOptions, ExportShape, Frame
-from headworks.historian.loads.times import TimeParser
-from headworks.historian.loads.values import FieldReader, NumberFormat
+from headworks.historian.loads.cells import LINE, START, CsvCells, ParquetCells, open_cells, stripped
+from headworks.historian.loads.clock_changes import RowTimes, TimedRows
+from headworks.historian.loads.shapes import ExportOptions, ExportShape, Frame, with_known_layout
+from headworks.historian.loads.text_signals import TextSignals
+from headworks.historian.loads.time_columns import ENDING
+from headworks.historian.loads.values import FieldReader
+from headworks.history.changes.reconciling import Contradiction
 from headworks.history.changes.workspace import SQL_TIME
 from headworks.history.files.file_names import DAY_MS
+from headworks.history.files.odd_values import SUFFIX
 from headworks.history.files.parquet_columns import TIME, with_invalid
 from headworks.history.files.row_groups import is_within
+from headworks.model.records.field_types import TEXT
 from headworks.model.signals.device_values import example
 from headworks.model.signals.validity import BAD_PATTERN, QUALITY
-from headworks.tabular.repeated_hour import RepeatedTime, RowOrder, resolve_repeated
+from headworks.tabular.columns import BadCell, resolve_types
+from headworks.tabular.times import TimeReader, quoted_path, with_zone_names
 
-REPEATED_ROWS_MAX = 500_000  # they wait in memory for the end of the file
+COMPARED_ROWS_MAX = 100
+_APART = "\0"  # the prefix of the cells that a field has for its text signals
 
 
 class Exports:
@@ -59,10 +69,25 @@ class Exports:
         except (pa.ArrowException, OSError, UnicodeError) as error:
             raise Refused(escape_controls(f"cannot load {file.name}: {str(error).strip()[:300]}")) from error
 
+    def explain(self, error: Contradiction, stored: pa.Schema) -> Refused:
+        """Read the files again to find the lines, and a column that tells them apart."""
+        options = self._options._replace(period=range(error.time_ms, error.time_ms + 1))
+        places, hint = list[str](), error.hint
+        for file in (file for file in self._files if file.seekable()):
+            with suppress(Refused), ExitStack() as stack:
+                cells = open_cells(file, options.csv, stack)
+                export = _Export(cells, options, self._rules, stored, self._zone)
+                rows = export.rows_of_key(error.key)
+                places += [f"{cells.unit} {row[LINE]} of {file.name}" for row in rows]
+                hint = export.shape.distinguishing_hint(rows) or hint
+        where = f", on {' and '.join(dict.fromkeys(places[:1] + places[-1:]))}" if places else ""
+        return Refused(escape_controls(error.message + where), hint=escape_controls(hint))
+
     def _check_selection(self) -> None:
         """A misspelt filter must not pass for a repeated load. A time range may well be empty."""
         options = self._options
-        filters = [name for name, value in (("--only", options.only), ("--signals", options.signals)) if value]
+        given = ("--only", options.only), ("--signals", options.signals), ("--names", options.names)
+        filters = [name for name, value in given if value]
         has_range = options.period.start > SQL_TIME.start or options.period.stop < SQL_TIME.stop
         if filters and self._rows and not self._readings and not has_range:
             message = f"cannot load the files: no reading matches {' and '.join(filters)}"
@@ -75,35 +100,43 @@ class Exports:
                 copy = stack.enter_context(tempfile.TemporaryFile())
                 shutil.copyfileobj(file, copy)
                 file = copy
-            cells = open_cells(file, self._options.csv)
+            cells = open_cells(file, self._options.csv, stack)
             export = _Export(cells, self._options, self._rules, stored, self._zone)
-            for table in cells:
+            for table in export.tables:
                 self._progress(f"reading {name} ({cells.progress:.0%})")
                 self._rows += len(table)
                 yield from export.readings(table)
             yield from export.finish()
         self._readings += export.count
         self.invalid += export.invalid
-        self.warnings += [f"{name}: {warning}" for warning in (cells.warning, *export.warnings()) if warning]
+        self.warnings += [f"{name}: {warning}" for warning in (*cells.warnings, *export.warnings()) if warning]
 
 
 def _parsed_rules(entries: Sequence[str]) -> dict[str, FieldRule]:
     rules = dict[str, FieldRule]()
     for name, _, text in (entry.partition("=") for entry in entries):
         try:
-            rule = parse_rule(name.strip(), text)
+            rule = parse_rule(name.strip(), with_zone_names(text) if name.strip() == "time" else text)
             is_nested = rule.metadata or (rule.name.endswith("*") and rule.path)
-            if rule.name in rules or is_nested or (rule.name.endswith("*") and rule.name != "*"):
+            is_repeated = rule.name in rules and rule.name != "time"  # a remedy may be appended to the command
+            if is_repeated or is_nested or (rule.name.endswith("*") and rule.name != "*"):
                 raise ValueError("a name occurs twice, or a path is not a column; for all other columns, write '*=.'")
         except ValueError as error:
             message, _, hint = str(error).partition("; ")
+            title = re.split(r" +(?:[a-z]+=|[-+*] ?\d|(?:float|int|bool|text)\b)", text.strip())[0]
+            if message.startswith("unexpected") and " " in title and not re.search("[\"']", title):
+                quoted = shlex.quote(f"{name}={text.replace(title, quoted_path(title), 1)}")
+                hint = f"quote a column that has spaces, and write `--field {quoted}` instead"
             raise Refused(f"cannot use --field {example(name)}: {message}", hint=hint) from error
         rules[rule.name] = rule._replace(path=(".".join(rule.path),))
     return rules
 
 
 class _Export:
-    """The state of reading one file. `count` is the number of its readings so far."""
+    """The state of reading one file. `count` is the number of its readings so far.
+
+    Pass each of `tables` to `readings`.
+    """
 
     def __init__(
         self,
@@ -113,97 +146,133 @@ class _Export:
         stored: pa.Schema,
         zone: tzinfo,
     ) -> None:
+        options = with_known_layout(options, cells.names, rules)
         self._options = options._replace(csv=options.csv._replace(delimiter=cells.delimiter))
-        self._shape = ExportShape(cells.names, options, rules)
+        self.shape = ExportShape(cells.sample, options, rules, has_days=bool(cells.days))
+        self._unit, self._days = cells.unit, cells.days
         time_rule = rules.get("time") or parse_rule("time", "")
-        if not time_rule.zone and (names := cells.int96_names.intersection(self._shape.time_columns)):
-            hint = f"declare the zone; Spark and Hive write UTC, so add --field 'time={min(names)} zone=UTC'"
+        if not time_rule.zone and (names := cells.int96_names.intersection(self.shape.time_columns)):
+            hint = f"declare the zone; Spark and Hive write UTC, so add `--field 'time={min(names)} zone=UTC'`"
             raise Refused(f"{example(min(names))} has the type INT96, which may be UTC or local time", hint=hint)
-        self._times = TimeParser(time_rule.zone or zone, time_rule.pattern)
+        self._times = TimeReader(self.shape.time_columns, zone, time_rule.zone, time_rule.pattern, cells.preamble)
+        self._is_ending = any(map(ENDING.search, self.shape.time_columns))
+        self._times.has_ends = bool(options.stamp_offset_ms or self._is_ending) and not cells.days
+        self._row_times = RowTimes(self._times, self.shape, options, cells.unit)
+        self.tables: Iterable[pa.Table] = cells
+        if isinstance(cells, CsvCells) and cells.days:
+            self.tables = cells.intervals(self.shape.time_columns[0], self._times, options.csv)
         self._named = [rule for name, rule in rules.items() if name not in ("key", "time", "*")]
-        if options.signal_column and self._shape.quality:  # the column is no field
-            self._named = [rule for rule in self._named if rule.path[0] != self._shape.quality.name]
+        if options.signal_column and self.shape.quality:  # the column is no field
+            self._named = [rule for rule in self._named if rule.path[0] != self.shape.quality.name]
         self._default = rules.get("*") or (None if self._named else FieldRule("*", ()))
         self._stored = {field.name.casefold(): field.type for field in stored}
-        self._numbers = NumberFormat(options.csv.decimal, cells.delimiter)
+        self._text_signals = TextSignals()
         self._readers = dict[str, list[FieldReader]]()  # by the name in the file
         self._field_names = set[str]()
-        self._order, self._last_ms = RowOrder(), pa.array([], pa.int64())
-        self._repeated, self._repeated_cells = list[RepeatedTime](), list[pa.Table]()
-        self.count = self.invalid = self._skipped_rows = 0
+        self.count = self.invalid = 0
 
     def readings(self, cells: pa.Table) -> Iterator[pa.Table]:
-        if not len(cells := self._shape.selected(cells)):
-            return
-        first_ms, second_ms = self._times.instants(self._shape.time_cells(cells))
-        self._note_order(first_ms)
-        choice, is_repeated = self._options.repeated_hour, pc.not_equal(first_ms, second_ms)
-        if not is_repeated.true_count or choice in ("first", "second"):
-            yield from self._tables(cells, second_ms if choice == "second" else first_ms)
-            return
-        if choice == "skip":
-            self._skipped_rows += is_repeated.true_count
-        else:
-            self._hold(cells.filter(is_repeated), first_ms.filter(is_repeated), second_ms.filter(is_repeated))
-        is_unique = pc.invert(is_repeated)
-        yield from self._tables(cells.filter(is_unique), first_ms.filter(is_unique))
+        if rows := self._timed(cells):
+            yield from self._tables(*rows)
 
-    def _note_order(self, times_ms: pa.Array) -> None:
-        steps = pc.pairwise_diff(pa.concat_arrays([self._last_ms, times_ms]))
-        rises, falls = pc.greater(steps, 0).true_count, pc.less(steps, 0).true_count
-        self._order = RowOrder(self._order.rises + rises, self._order.falls + falls)
-        self._last_ms = times_ms[-1:]
-
-    def _hold(self, cells: pa.Table, first_ms: pa.Array, second_ms: pa.Array) -> None:
-        self._repeated += map(RepeatedTime, self._shape.series(cells), first_ms.to_pylist(), second_ms.to_pylist())
-        self._repeated_cells.append(cells)
-        if len(self._repeated) > REPEATED_ROWS_MAX:
-            raise Refused(
-                f"it has over {REPEATED_ROWS_MAX:,} rows in repeated hours", hint="split it by device or year"
-            )
+    def _timed(self, cells: pa.Table) -> TimedRows | None:
+        if not len(cells := self.shape.selected(cells)):
+            return None
+        return (cells, cells[START].combine_chunks()) if self._days else self._row_times.certain(cells)
 
     def finish(self) -> Iterator[pa.Table]:
         """The rows of repeated hours."""
-        period = self._options.period
-        if any(row.first_ms in period or row.second_ms in period for row in self._repeated):
-            try:
-                times_ms = resolve_repeated(self._repeated, self._order, self._times.zone)
-            except Refused as error:
-                hint = f"{error.hint}; otherwise add --repeated-hour first, second or skip"
-                raise Refused(error.message, hint=hint) from error
-            yield from self._tables(pa.concat_tables(self._repeated_cells), pa.array(times_ms, pa.int64()))
-        if self._shape.quality:
-            self._shape.quality.check()
+        if rows := self._row_times.remaining():
+            yield from self._tables(*rows)
+        if self.shape.quality:
+            self.shape.quality.check()
         for name in (*(rule.path[0] for rule in self._named), *self._options.csv.strings):
             if self._readers and name not in self._readers and name != self._options.csv.key_column:
-                hint = f"the fields are {', '.join(self._readers)[:500]}"
+                hint = f"the fields are {', '.join(name for name in self._readers if _APART not in name)[:500]}"
                 raise Refused(f"it has no field {example(name)}", hint=hint)
 
+    def rows_of_key(self, key: str) -> list[dict[str, Any]]:
+        """Instead of the readings, the cells of some rows that have readings of a key."""
+        rows = list[dict[str, Any]]()
+        timed = chain(map(self._timed, self.tables), map(RowTimes.remaining, [self._row_times]))
+        for cells, times_ms in (self._within_period(*item) for item in timed if item):
+            for frame in self.shape.frames(cells, times_ms) if len(cells) else ():
+                lines = frame.lines.filter(pc.equal(frame.keys, key))
+                rows += cells.filter(pc.is_in(cells[LINE], lines))[:COMPARED_ROWS_MAX].to_pylist()
+        return list({row[LINE]: row for row in rows}.values())
+
     def warnings(self) -> Iterator[str]:
-        if skipped := sorted(self._shape.skipped):
-            yield f"ignored {', '.join(map(example, skipped[:5]))}" + (" and more" if skipped[5:] else "")
-        if self._skipped_rows:
-            yield f"skipped {pluralize(self._skipped_rows, 'row')} of the repeated hour"
-        yield self._shape.warning
-        yield self._shape.quality.warning if self._shape.quality else self._shape.undeclared.warning
+        shape = self.shape
+        if shape.skipped:
+            yield f"ignored {_listed(shape.skipped)}"
+        if shape.unlisted:
+            yield f"--names lacks {pluralize(len(shape.unlisted), 'key')}, loaded unchanged: {_listed(shape.unlisted)}"
+        if shape.events:
+            yield f"skipped {pluralize(shape.events, 'event')} of WinCC's runtime, such as $RT_OFF$"
+        if self._is_ending and not self._options.stamp_offset_ms:
+            yield "the times are the ends of intervals; for totals, add --stamped end with their --interval"
+        for name, keys in self._text_signals.keys.items():
+            if keys:
+                yield f"the text of {_listed(keys)} is stored in {example(self._readers[name][0].rule.name + SUFFIX)}"
+        yield from self._row_times.warnings()
+        yield from (reader.column.warning for readers in self._readers.values() for reader in readers)
+        yield self._times.warning
+        yield self.shape.warning
+        yield self.shape.quality.warning if self.shape.quality else self.shape.undeclared.warning
         for reader in (reader for readers in self._readers.values() for reader in readers if reader.marker_in_text):
             marker = reader.marker_in_text.strip()
             yield f"`{marker}` is stored as text in {example(reader.rule.name)}; for an outage, add `--null {marker}`"
         if not self.count:
             yield "it has no readings that match the options"
 
-    def _tables(self, cells: pa.Table, times_ms: pa.Array) -> Iterator[pa.Table]:
-        if self._options.stamp_offset_ms:
+    def _within_period(self, cells: pa.Table, times_ms: pa.Array) -> TimedRows:
+        if self._options.stamp_offset_ms and not (self._days and self._days.has_ends):  # those are starts already
             times_ms = _earlier(times_ms, self._options.stamp_offset_ms, self._times.zone)
         is_wanted = is_within(pa.table({"time": times_ms}), self._options.period).combine_chunks()
-        if is_wanted.false_count:
-            cells, times_ms = cells.filter(is_wanted), times_ms.filter(is_wanted)
-        frames = list(self._shape.frames(cells, times_ms)) if len(cells) else []
-        for name, values in (item for frame in frames for item in frame.cells.items()):
-            if any(not reader.is_text for reader in self._readers_of(name)):
-                self._numbers.observe(values)
-        for frame in frames:
-            yield from self._typed(frame)
+        return (cells.filter(is_wanted), times_ms.filter(is_wanted)) if is_wanted.false_count else (cells, times_ms)
+
+    def _tables(self, cells: pa.Table, times_ms: pa.Array) -> Iterator[pa.Table]:
+        cells, times_ms = self._within_period(cells, times_ms)
+        frames = list(self.shape.frames(cells, times_ms)) if len(cells) else []
+        frames = [self._with_text_apart(self._without_bad_cells(frame)) for frame in frames]
+        try:
+            for name, values in (item for frame in frames for item in frame.cells.items()):
+                for reader in self._readers_of(name):
+                    reader.observe(values)
+            columns = [reader.column for readers in self._readers.values() for reader in readers]
+            resolve_types(columns, self._options.csv.delimiter or "")
+            for frame in frames:
+                yield from self._typed(frame)
+        except BadCell as error:
+            located = ((frame.lines, frame.cells[error.column]) for frame in frames if error.column in frame.cells)
+            lines = (pc.min(lines.filter(pc.equal(stripped(texts), error.text))).as_py() for lines, texts in located)
+            raise error.at(min(filter(None, lines), default=cells[LINE][0].as_py()), self._unit) from error
+
+    def _without_bad_cells(self, frame: Frame) -> Frame:
+        """A row keeps its cells if a field of its own says that they are invalid."""
+        if frame.qualities is None or not (is_erased := pc.equal(frame.qualities, "bad")).true_count:
+            return frame
+        ratings = [name for name in frame.cells if any(reader.is_quality for reader in self._readers_of(name))]
+        for name in (name for name in ratings if frame.cells[name].type == pa.string()):
+            is_erased = pc.and_not(is_erased, pc.match_substring_regex(frame.cells[name], BAD_PATTERN).fill_null(False))
+        erased = {
+            name: pc.if_else(is_erased, None, cells) for name, cells in frame.cells.items() if name not in ratings
+        }
+        return frame._replace(cells=frame.cells | erased, is_erased=is_erased)
+
+    def _with_text_apart(self, frame: Frame) -> Frame:
+        """Like the archive, keep text that shares a field with numbers in a column of its own."""
+        cells = dict(frame.cells)
+        for name, values in frame.cells.items():
+            if len(readers := self._readers_of(name)) != 1 or not self._options.csv.delimiter:
+                continue
+            if (is_text := self._text_signals.mask(readers[0], frame.keys, values)) is not None:
+                if (apart := _APART + name) not in self._readers:
+                    self._readers[apart] = [
+                        self._new_reader(FieldRule(readers[0].rule.name + SUFFIX, (apart,), "", TEXT))
+                    ]
+                cells[name], cells[apart] = pc.if_else(is_text, None, values), pc.if_else(is_text, values, None)
+        return frame._replace(cells=cells)
 
     def _typed(self, frame: Frame) -> Iterator[pa.Table]:
         """A row without any value is no reading, unless it is invalid."""
@@ -211,19 +280,14 @@ class _Export:
         if not readers:
             return
         fields, invalid = dict[str, pa.Array](), dict[str, pa.Array]()
-        is_bad = is_erased = pa.repeat(False, len(frame.keys))
-        if frame.qualities is not None:
-            is_bad = is_erased = pc.equal(frame.qualities, "bad")
-        for reader, cells in (item for item in readers if item[0].rule.name.lower() == QUALITY):
-            fields[reader.rule.name] = ratings = reader.read(cells)
-            if is_bad.true_count and ratings.type == pa.string():  # the row says itself that its values are invalid
-                is_erased = pc.and_not(is_bad, pc.match_substring_regex(ratings, BAD_PATTERN).fill_null(False))
-        has_rating = bool(fields)
-        for reader, cells in (item for item in readers if item[0].rule.name.lower() != QUALITY):
-            kept = pc.if_else(is_erased, None, cells) if is_erased.true_count else cells
-            fields[reader.rule.name] = values = reader.read(kept)
-            invalid[reader.rule.name] = pc.or_(is_erased, reader.invalid(kept, values))
-        fields = {reader.rule.name: fields[reader.rule.name] for reader, _ in readers}  # in the order of the file
+        nowhere = pa.repeat(False, len(frame.keys))
+        is_bad = nowhere if frame.qualities is None else pc.equal(frame.qualities, "bad")
+        is_erased = nowhere if frame.is_erased is None else frame.is_erased
+        for reader, cells in readers:
+            fields[reader.rule.name] = values = reader.read(cells)
+            if not reader.is_quality and not reader.column.name.startswith(_APART):
+                invalid[reader.rule.name] = pc.or_(is_erased, reader.invalid(cells, values))
+        has_rating = any(reader.is_quality for reader, _ in readers)
         is_invalid = reduce(pc.or_, invalid.values(), is_bad)
         is_reading = reduce(pc.or_, (values.is_valid() for values in fields.values()), is_invalid)
         if frame.qualities is not None and not has_rating:
@@ -252,7 +316,12 @@ class _Export:
             hint = "names match regardless of case; rename one with --field"
             raise Refused(f"it has two fields called {example(rule.name)}", hint=hint)
         self._field_names.add(folded)
-        return FieldReader(rule, self._options.csv, self._numbers, self._stored.get(folded), self._times.zone)
+        return FieldReader(rule, self._options.csv, self._stored.get(folded), self._times.zone)
+
+
+def _listed(names: Iterable[str]) -> str:
+    ordered = sorted(names)
+    return ", ".join(map(example, ordered[:5])) + (" and more" if ordered[5:] else "")
 
 
 def _marked_headers(headers: pa.Array, invalid: Mapping[str, pa.Array]) -> pa.Array:

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import duckdb
 import pyarrow as pa
+import pyarrow.compute as pc
 from msgspec.structs import replace
 
 from headworks.errors import Error, Refused, Unavailable
@@ -31,6 +32,7 @@ from headworks.history.files.journal import CORRECTIONS_MAX, Correction, undo_di
 from headworks.history.files.loaded_timings import timings_change
 from headworks.history.files.parquet_columns import field_type_of
 from headworks.history.files.rewrite import Rewrite
+from headworks.history.files.row_groups import row_groups
 from headworks.history.files.storage import DirectoryStorage
 from headworks.history.files.writers import same_writers
 from headworks.history.snapshot import ArchiveSnapshot
@@ -202,7 +204,7 @@ def _outcome(workspace: Workspace, edit: Edit, order: ChangeOrder) -> ChangeOutc
     has_effect |= bool(workspace.states.keys)
     warnings = [f"column `{name}` has mixed types; give it one with --retype" for name in sorted(columns.mixed)]
     effects = column_effects(columns, removed, added)
-    if edit.action == "load" and (unmatched := unmatched_fields(columns, effects)):
+    if edit.action == "load" and (unmatched := unmatched_fields(columns, effects)) and _adds_to_stored_keys(workspace):
         warnings.append(f"the files have none of the history's fields ({unmatched}); rename their columns with --field")
     return ChangeOutcome(
         correction,
@@ -214,6 +216,13 @@ def _outcome(workspace: Workspace, edit: Edit, order: ChangeOrder) -> ChangeOutc
         added.keys,
         [*workspace.warnings, *workspace.states.warnings(), *warnings],
     )
+
+
+def _adds_to_stored_keys(workspace: Workspace) -> bool:
+    """New devices may well have new fields."""
+    keys = pa.array(workspace.added.record_keys(), pa.string())
+    groups = (rows for file in workspace.files for _, rows in row_groups(workspace.snapshot.storage, file, ["key"]))
+    return any(pc.any(pc.is_in(rows["key"], keys)).as_py() for rows in groups)
 
 
 @contextmanager

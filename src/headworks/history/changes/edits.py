@@ -13,6 +13,7 @@ import pyarrow as pa
 
 from headworks.connector_api.fields import field_type
 from headworks.errors import Refused
+from headworks.foundation.sizes import pluralize
 from headworks.history.changes.columns import reading_fields
 from headworks.history.changes.moves import MoveFinder
 from headworks.history.changes.reconciling import RANK, Reconciler, describe_cell
@@ -32,6 +33,9 @@ from headworks.history.files.parquet_columns import PRECISION_MAX, arrow_type_of
 from headworks.history.files.row_groups import ANY_KEY
 from headworks.model.cluster.origin import NODE_SQL
 from headworks.model.records.field_types import DECIMAL, JSON
+from headworks.model.signals.device_values import example
+
+_NAMES = pa.schema([("old_key", pa.string()), ("new_key", pa.string())])
 
 
 class Edit(Protocol):
@@ -177,22 +181,51 @@ class Update(_SelectingEdit):
         if vacated:
             workspace.timings = without_times(without_keys(workspace.timings, firsts_ms, period), vacated)
 
+    def _value(self, workspace: Workspace, name: str, text: str) -> str:
+        return _value(workspace, name, text)
+
+    def _changeable(self) -> str:
+        return self._selection.condition
+
     def _fill_updated(self, workspace: Workspace, assigned: Mapping[str, str]) -> None:
         """The table `updated` gets the new versions of the rows of `stored` that change."""
         database = workspace.database
-        values = {identifier(name): _value(workspace, name, text) for name, text in assigned.items()}
+        values = {identifier(name): self._value(workspace, name, text) for name, text in assigned.items()}
         replaced = ", ".join(f"{value} as {column}" for column, value in values.items())
         differs = " or ".join(f"new.{column} is distinct from stored.{column}" for column in values)
         database.execute(
             "create or replace table updated as select new.* "
             f"from (select * replace ({replaced}), row_number() over (partition by stored.key, stored.time "
-            f"order by {ROW}) as {RANK} from stored where {self._selection.condition}) new "
+            f"order by {ROW}) as {RANK} from stored where {self._changeable()}) new "
             f"join stored using ({ROW}) where {differs} order by {ROW}"
         )
         for name in assigned:
             _check_finite(workspace, name)
         if "key" in assigned and database.first("select 1 from updated where coalesce(key, '') = ''"):
             raise Refused("the new key is null or empty", hint="select the rows to rename with --key or --where")
+
+
+class Rename(Update):
+    """Gives each key its new name from a list. All get theirs at once, so two can swap."""
+
+    def __init__(self, selection: RowSelection, names: Mapping[str, str], *, replace: bool = False) -> None:
+        super().__init__(selection, {"key": ""}, replace=replace)
+        self._names = {old: new for old, new in names.items() if old != new}
+
+    def compute(self, workspace: Workspace) -> None:
+        """See `Edit`."""
+        names = pa.table([list(self._names), list(self._names.values())], schema=_NAMES)
+        workspace.database.fill("names", _NAMES, [names])
+        super().compute(workspace)
+        if absent := self._names.keys() - workspace.removed.record_keys() - workspace.states.keys:
+            count = pluralize(len(absent), "name")
+            workspace.warnings.append(f"no selected row has {count} of the list, such as {example(min(absent))}")
+
+    def _value(self, workspace: Workspace, name: str, text: str) -> str:
+        return "coalesce((select names.new_key from names where names.old_key = stored.key), stored.key)"
+
+    def _changeable(self) -> str:
+        return f"{self._selection.condition} and stored.key in (select old_key from names)"
 
 
 class _Move(NamedTuple):

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import pyarrow as pa
 
-from headworks.history.changes.reconciling import Reconciler
+from headworks.errors import Refused
+from headworks.history.changes.reconciling import Contradiction, Reconciler
 from headworks.history.changes.timings import ChangeExport, on_change_periods, sampled_periods
 from headworks.history.changes.workspace import SQL_TIME, Workspace
 from headworks.history.coverage import describe_gaps
@@ -22,7 +23,7 @@ class Load:
     """`read` gets the history's schema, and returns the tables of each file, with `key`, `time` and any fields.
 
     It adds to `warnings`. `interval_ms` overrides the inferred interval. `intervals` counts the keys that have a field
-    with each interval, or None if unknown.
+    with each interval, or None if unknown. `explain` finds the lines of a contradiction.
     """
 
     action: Action = "load"
@@ -36,9 +37,11 @@ class Load:
         replace: bool = False,
         fills_gaps: bool = False,
         interval_ms: int | None = None,
+        explain: Callable[[Contradiction, pa.Schema], Refused] | None = None,
     ) -> None:
         self._read, self._warnings, self._replace = read, warnings, replace
         self._fills_gaps, self._interval_ms = fills_gaps, interval_ms
+        self._explain = explain
         self.intervals = Counter[int | None]()
         self.period = SQL_TIME
 
@@ -52,7 +55,12 @@ class Load:
                 reconciler.receive(exports[-1].observe(tables))
             else:
                 reconciler.receive(tables)
-        reconciler.finish()
+        try:
+            reconciler.finish()
+        except Contradiction as error:
+            if self._explain:
+                raise self._explain(error, workspace.columns.before) from error
+            raise
         states, added = workspace.states, workspace.added
         expired_days = [day for day in added.counts if day * DAY_MS < states.states.before_ms]
         if expired_days:

@@ -12,9 +12,11 @@ import pyarrow as pa
 
 from headworks.connector_api.fields import ARRIVAL
 from headworks.foundation.sizes import pluralize
+from headworks.history.changes.reconciling import PRUNING_KEYS_MAX
 from headworks.history.changes.workspace import Workspace
 from headworks.history.database import ROW
 from headworks.history.files.journal import MOVES_MAX
+from headworks.history.files.row_groups import ANY_KEY
 from headworks.signals.moves import Move
 from headworks.signals.timelines import EARLY_MS
 
@@ -132,8 +134,11 @@ class MoveFinder:
             workspace.database.fill(name, _PERIODS, [pa.Table.from_pylist(rows, _PERIODS)])
         period = range(min(item[1] for item in arrivals), max(item[2] for item in arrivals) + 1)
         is_within = "stored.key = {0}.key and epoch_ms(stored.time) between {0}.first_ms and {0}.last_ms".format
+        keys = sorted({move.new_key for move in moves})
         for day in workspace.each("comparing", workspace.stored_days(period)):
-            workspace.read_day(day, workspace.columns.before, period, sorted({move.new_key for move in moves}))
+            workspace.read_day(
+                day, workspace.columns.before, period, keys if len(keys) <= PRUNING_KEYS_MAX else ANY_KEY
+            )
             found = workspace.database.rows(
                 f"select distinct stored.key from stored semi join arrivals on {is_within('arrivals')} "
                 f"anti join vacated on {is_within('vacated')}"

@@ -34,6 +34,14 @@ _MARKS = f"contains(headers, '{INVALID_HEADER}')"
 SAME_INSTANT = "new.key is not distinct from stored.key and new.time = stored.time"
 
 
+class Contradiction(Refused):
+    """The new rows have two values for one field, key and time."""
+
+    def __init__(self, message: str, *, hint: str, key: str, time_ms: int) -> None:
+        super().__init__(message, hint=hint)
+        self.key, self.time_ms = key, time_ms
+
+
 class Reconciler:
     """Call `receive` with all rows, and then `finish`. `period` covers them."""
 
@@ -138,11 +146,13 @@ class Reconciler:
         for name in fields:
             low, high = f"min({identifier(name)})", f"max({identifier(name)})"
             if found := database.first(
-                f"select key, time::varchar, {low}::varchar, {high}::varchar {groups} having {low} <> {high}"
+                f"select key, time::varchar, {low}::varchar, {high}::varchar, epoch_ms(time) "
+                f"{groups} having {low} <> {high}"
             ):
                 hint = "check the key and the time zone; times are stored in milliseconds"
                 cell = describe_cell(name, *found[:2])
-                raise Refused(f"the new rows have both {found[2][:40]} and {found[3][:40]} as {cell}", hint=hint)
+                message = f"the new rows have both {found[2][:40]} and {found[3][:40]} as {cell}"
+                raise Contradiction(message, hint=hint, key=found[0], time_ms=found[4])
         united = {name: f"min({identifier(name)})" for name in columns}
         if "headers" in united:
             united["headers"] = _with_invalid("min(headers)", f"flatten(list({_invalid_in('headers')}))")

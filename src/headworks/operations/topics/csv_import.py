@@ -6,25 +6,27 @@ copy, so that stdin works and a file that changes meanwhile cannot bypass valida
 
 from __future__ import annotations
 
-import io
 import json
+import re
 import shutil
 import tempfile
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from datetime import UTC, tzinfo
+from itertools import islice
 from math import inf
 from typing import IO, Any
 
 from headworks.client import Client
 from headworks.client.responses import Topics
-from headworks.connector_api.fields import TIMESTAMPTZ
+from headworks.connector_api.fields import TIMESTAMPTZ, FieldRule, parse_rule
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
 from headworks.model.records.field_types import TEXT
-from headworks.model.signals.device_values import parse_time, parse_zone
-from headworks.model.signals.validity import INVALID_HEADER, invalid_fields, invalid_header
+from headworks.model.signals.device_values import parse_zone
+from headworks.model.signals.validity import INVALID_HEADER, OUTAGE_MARKERS, invalid_fields, invalid_header
 from headworks.model.specs import DEFAULT_RETENTION_S, TopicSpec
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.listener import Reporter
@@ -36,39 +38,77 @@ from headworks.stage.transforms.fields import Interpreter
 from headworks.streams.client import dead_letters
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
-from headworks.tabular.columns import Column, resolve_types
-from headworks.tabular.decoding import FALLBACK, detect_encoding
-from headworks.tabular.layout import CsvOptions, detect_layout
-from headworks.tabular.repeated_hour import RepeatedTime, RowOrder, resolve_repeated
+from headworks.tabular.columns import BLANKS, BadCell, Column, resolve_types
+from headworks.tabular.exports import open_export
+from headworks.tabular.layout import CsvOptions
+from headworks.tabular.repeated_hour import RepeatedTime, resolve_in_sequence
+from headworks.tabular.times import TimeReader, time_columns_of, with_zone_names
 
 RECORD_BYTES_MAX = 1_000_000  # below Kafka's default message size limit
 BATCH_BYTES = 400_000
-NEAR_MS = 30 * 60_000
+SAMPLE_ROWS = 100_000  # show the order of day and month
+_NO_TIME = "none"
+_INSTANT = "hw_instant"  # the member that passes a row's time to the interpreter
 
 
 class CsvTable:
     """A parsed file. `strings` adds to the columns in `options.strings`, but may include unknown ones."""
 
     def __init__(self, file: IO[bytes], options: CsvOptions, strings: Collection[str] = (), zone: tzinfo = UTC) -> None:
-        self._interpreter = _interpreter(options.fields, zone) if options.fields else None
+        self._interpreter, time_rule = _interpreter(options.fields, zone)
         rules = [rule for rule in self._interpreter.rules if rule.path] if self._interpreter else []
-        self.encoding = detect_encoding(file, options.encoding)
-        self._text = io.TextIOWrapper(file, self.encoding, newline="")
-        self.layout = detect_layout(self._text, options)
-        names = [name or f"column_{number}" for number, name in enumerate(self.layout.names, 1)]
-        if len(set(names)) < len(names):
-            raise Refused("a column has no name", hint="name the columns with --header-line and --columns")
-        for name in (*options.strings, options.key_column, *(rule.path[0] for rule in rules)):
+        rules = [rule for rule in rules if rule.name != "time"]
+        self._resources = ExitStack()
+        export = open_export(file, options, self._resources, has_times=bool(time_rule))
+        self._text, self.layout, names = export.text, export.layout, export.names
+        if line := export.unfinished_line:
+            hint = (
+                f"wait for the file, omit the line with `--last-line {line - 1}`, or confirm it with --last-line {line}"
+            )
+            raise Refused(f"line {line} looks unfinished", hint=hint)
+        time_columns = time_columns_of(".".join(time_rule.path), names) if time_rule else []
+        for name in (*options.strings, options.key_column, *time_columns, *(rule.path[0] for rule in rules)):
             if name is not None and name not in names:
                 raise Refused(f"it has no column {name!r}", hint=f"the columns are {', '.join(names)[:500]}")
         self._key_index = names.index(options.key_column) if options.key_column else None
-        strings = {*strings, *options.strings}
-        columns = [Column(name, options.decimal, options.nulls, is_string=name in strings) for name in names]
+        columns = self._typed_columns(names, options, rules, {*strings, *options.strings, *time_columns})
+        self.warnings = [*export.warnings, *(column.warning for column in columns if column.warning)]
+        consumed = set(time_columns).difference(rule.path[0] for rule in rules)
+        self._columns = [
+            (index, column)
+            for index, column in enumerate(columns)
+            if (self.layout.names[index] or not column.is_empty) and column.name not in consumed
+        ]
+        self._nulls = set(options.nulls)
+        self._field_names = {name: [rule.name for rule in rules if rule.path[0] == name] for name in names}
+        if not (self._interpreter and self._interpreter.is_fixed):
+            self._field_names = {name: fields or [name] for name, fields in self._field_names.items()}
+        self._times, self._options = None, options
+        if time_rule:
+            self._times = TimeReader(time_columns, zone, time_rule.zone, time_rule.pattern, export.preamble)
+            self._time_indices, self._time_nulls = list(map(names.index, time_columns)), time_rule.nulls
+            key_index = next((names.index(rule.path[0]) for rule in rules if rule.name == "key"), self._key_index)
+            self._resolved = self._resolve_times(self._times, key_index)
+            self.warnings += filter(None, [self._times.warning])
+
+    def close(self) -> None:
+        """Delete the temporary data."""
+        self._resources.close()
+
+    def _typed_columns(
+        self, names: list[str], options: CsvOptions, rules: Sequence[FieldRule], strings: Collection[str]
+    ) -> list[Column]:
+        outages = OUTAGE_MARKERS | BLANKS
+        columns = [
+            Column(name, options.decimal, options.nulls, is_string=name in strings, outages=outages) for name in names
+        ]
         for rule in rules:
             column = columns[names.index(rule.path[0])]
             column.is_declared |= bool(rule.type or rule.nulls)
             column.field_nulls += [text for text in rule.nulls if "," in text]
             column.is_string |= rule.type in (TEXT, TIMESTAMPTZ)
+            if column.is_declared and (not rule.type or rule.type.kind == "json"):  # words are values
+                column.outages = ()
         if self._interpreter and self._interpreter.is_fixed:  # the contents of unused columns do not matter
             for column in columns:
                 column.is_string |= all(rule.path != (column.name,) for rule in rules)
@@ -76,21 +116,40 @@ class CsvTable:
             for column, cell in zip(columns, cells, strict=True):
                 column.observe(line, cell)
         resolve_types(columns, self.layout.delimiter)
-        self.warnings = [column.warning for column in columns if column.warning]
-        self._columns = [
-            (index, column) for index, column in enumerate(columns) if self.layout.names[index] or not column.is_empty
-        ]
-        self._nulls = set(options.nulls)
-        self._field_names = {name: [rule.name for rule in rules if rule.path[0] == name] for name in names}
-        if not (self._interpreter and self._interpreter.is_fixed):
-            self._field_names = {name: fields or [name] for name, fields in self._field_names.items()}
-        self._repeated_times = dict[int, int]()  # by line
-        paths = {rule.name: names.index(rule.path[0]) for rule in rules}
-        for rule in (rule for rule in rules if rule.name == "time" and (rule.zone or zone).utcoffset(None) is None):
-            key_index = paths.get("key", self._key_index)
-            rows = self.layout.rows(self._text)
-            times = ((line, None if key_index is None else row[key_index], row[paths["time"]]) for line, row in rows)
-            self._repeated_times = _repeated_times(times, rule.zone or zone, rule.pattern)
+        return columns
+
+    def _time_text(self, cells: Sequence[str]) -> str:
+        return " ".join(cells[index].strip() for index in self._time_indices)
+
+    def _resolve_times(self, times: TimeReader, key_index: int | None) -> dict[int, int]:
+        """Check all times, and return the instants of the lines in repeated hours."""
+        lines = {self._time_text(cells): line for line, cells in islice(self.layout.rows(self._text), SAMPLE_ROWS)}
+        try:
+            times.detect(lines)
+        except BadCell as error:
+            raise error.at(lines[error.text]) from error
+
+        def rows() -> Iterator[RepeatedTime]:
+            for line, cells in self.layout.rows(self._text):
+                if (text := self._time_text(cells)) not in self._time_nulls:
+                    try:
+                        first_ms, second_ms = times.instants(text)
+                        if first_ms > second_ms and not self._options.skipped_hour:
+                            raise times.skipped(text, first_ms)
+                    except BadCell as error:
+                        raise error.at(line) from error
+                    if first_ms == second_ms or (first_ms < second_ms and not self._options.repeated_hour):
+                        yield RepeatedTime(None if key_index is None else cells[key_index], first_ms, second_ms, line)
+
+        return resolve_in_sequence(rows(), times)
+
+    def _instant(self, times: TimeReader, line: int, text: str) -> int | None:
+        """None for a row that the options omit."""
+        first_ms, second_ms = times.instants(text)
+        choice = self._options.repeated_hour if first_ms < second_ms else self._options.skipped_hour
+        if first_ms != second_ms and choice == "skip":
+            return None
+        return self._resolved.get(line, second_ms if choice == "second" else first_ms)
 
     def __iter__(self) -> Iterator[tuple[int, Record]]:
         """Yield the line number and record of each row. Its timestamp is 0 unless a field sets it."""
@@ -100,9 +159,15 @@ class CsvTable:
             fields = {column.name: column.convert(cells[index]) for index, column in self._columns}
             if key == b"":
                 raise Refused(f"the key column is empty on line {line}")
-            record = Record(key, encode_exact(fields))
+            instant: dict[str, int | str | None] = {}
+            if self._times:
+                text = self._time_text(cells)
+                instant[_INSTANT] = _NO_TIME if text in self._time_nulls else self._instant(self._times, line, text)
+                if instant[_INSTANT] is None:
+                    continue
+            record = Record(key, encode_exact({**fields, **instant}))
             if self._interpreter:
-                near_ms = self._repeated_times.get(line, near_ms)
+                near_ms = time_ms if type(time_ms := instant.get(_INSTANT)) is int else near_ms
                 try:
                     (record,), _, _ = self._interpreter.apply([record._replace(timestamp_ms=now_ms)], near_ms)
                 except Refused as error:
@@ -132,42 +197,26 @@ class CsvTable:
 
     def _is_marker(self, text: str) -> bool:
         """Of the cells that become null, R's `NA` only means "empty"."""
-        return bool(text) and (text in self._nulls or text.lower() != "na")
+        return bool(text) and (text in self._nulls or (text.lower() != "na" and text not in BLANKS))
 
 
-def _repeated_times(rows: Iterable[tuple[int, str | None, str]], zone: tzinfo, pattern: str) -> dict[int, int]:
-    """The instants of the lines whose local time occurs twice, unless each is close enough to the previous row."""
-    repeated, rises, falls = dict[int, RepeatedTime](), 0, 0
-    previous_ms = previous_first_ms = None
-    is_dense = True
-    for line, key, text in rows:
-        try:
-            both = [round(parse_time(text, zone, near_ms, pattern).timestamp() * 1000) for near_ms in (0, 2**62)]
-        except ValueError:  # the next pass reports it
-            return {}
-        if previous_first_ms is not None:
-            rises += both[0] > previous_first_ms
-            falls += both[0] < previous_first_ms
-        nearest_ms = both[0] if previous_ms is not None and 2 * previous_ms < sum(both) else both[1]
-        if both[0] != both[1]:
-            repeated[line] = RepeatedTime(key, *both)
-            is_dense &= previous_ms is not None and -NEAR_MS < nearest_ms - previous_ms <= NEAR_MS
-        previous_ms, previous_first_ms = nearest_ms, both[0]
-    if is_dense:
-        return {}
-    return dict(zip(repeated, resolve_repeated(list(repeated.values()), RowOrder(rises, falls), zone), strict=True))
+def _interpreter(entries: Collection[str], zone: tzinfo) -> tuple[Interpreter | None, FieldRule | None]:
+    """The interpreter gets the time in milliseconds. The rule is the user's definition of the time."""
 
-
-def _interpreter(entries: Collection[str], zone: tzinfo) -> Interpreter:
     def refuse(subject: str, problem: str, _: str) -> None:
         hint = "correct the --field, or declare a marker for missing values with `null=`"
         raise Refused(problem, hint="check its `zone=` and `format=`" if subject in ("time", "clock") else hint)
 
     try:
         fields = {name.strip(): text for name, _, text in (entry.partition("=") for entry in entries)}
-        if len(fields) < len(entries) or "$" in "".join(text.lstrip()[:1] for text in [*fields, *fields.values()]):
+        others = [entry for entry in entries if entry.partition("=")[0].strip() != "time"]  # its last one counts
+        is_repeated = len(fields.keys() - {"time"}) < len(others)
+        if is_repeated or "$" in "".join(text.lstrip()[:1] for text in [*fields, *fields.values()]):
             raise ValueError("a name occurs twice, or a path starts with `$`")
-        return Interpreter(fields, zone, refuse, age_s_max=inf)
+        if time_rule := parse_rule("time", with_zone_names(fields["time"])) if "time" in fields else None:
+            age = re.search(r"\sage=\S+", f" {fields['time']}")
+            fields["time"] = f"{_INSTANT} format=ms null={_NO_TIME}{age[0] if age else ''}"
+        return Interpreter(fields, zone, refuse, age_s_max=inf) if fields else None, time_rule
     except ValueError as error:
         message, _, hint = str(error).partition("; ")
         raise Refused(f"invalid --field: {message}", hint=hint) from error
@@ -193,10 +242,11 @@ def import_csv(
     def completed(row: Record) -> Record:
         return row._replace(key=row.key or key, headers=headers + row.headers)
 
-    with tempfile.TemporaryFile() as copy:
+    with tempfile.TemporaryFile() as copy, ExitStack() as stack:
         shutil.copyfileobj(source, copy)
         try:
             table, readers, total = CsvTable(copy, options, _string_fields(spec), zone), ReadRecords(), 0
+            stack.callback(table.close)
             invalid = 0
             retention_s = (spec.retention_s if spec else DEFAULT_RETENTION_S) or inf
             for line, row in table:
@@ -212,8 +262,6 @@ def import_csv(
             raise Refused(
                 escape_controls(f"cannot import {source.name}: {error.message}"), hint=escape_controls(hint)
             ) from None
-        if table.encoding == FALLBACK and not options.encoding:
-            report(f"the file is not UTF-8; reading it as {FALLBACK} (override with --encoding)", "yellow")
         for warning in table.warnings:
             report(escape_controls(warning), "yellow")
         if table.layout.title_rows:

@@ -194,7 +194,7 @@ def test_values(texts, options, expected):
         ("2026-03-29 02:30;1", "does not exist"),
         ("2026-10-25 02:30;1", "occurs twice"),
         ("46083.5;1", "not a plausible"),
-        (";1", "has no time"),
+        (";1", "line 5: the time is missing"),
     ],
 )
 def test_a_doubtful_row_rejects_the_file(monkeypatch, chunk, rows, reason):

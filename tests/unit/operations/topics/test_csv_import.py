@@ -57,7 +57,7 @@ def test_csv_values_are_parsed(content, record):
         ("a,a\n1,2", "--columns", {"columns": "a,b", "header_line": 1}, {"a": 1, "b": 2}),
         ("a,b\ns,°C\n1,2", "--data-line", {"data_line": 3}, {"a": 1, "b": 2}),
         ("a,b\nx,2\nTotal,2", "--last-line", {"last_line": 2}, {"a": "x", "b": 2}),
-        ("a,b\n1,2\n3,ERR", "--null", {"nulls": ("ERR",)}, {"a": 3, "b": None}),
+        ("a,b\n1,2\n3,OVER", "--null", {"nulls": ("OVER",)}, {"a": 3, "b": None}),
         ("a,b\n1,2a\n3,4", "--string", {"strings": ("b",)}, {"a": 3, "b": "4"}),
         ("name\nx, y\nv, w", "--delimiter", {"delimiter": ";"}, {"name": "v, w"}),
         ("a,b\nнасос,1".encode("cp1251"), "--encoding", {"encoding": "cp1251"}, {"a": "насос", "b": 1}),
@@ -100,8 +100,8 @@ def test_a_column_of_placeholders_is_null_and_a_logger_file_needs_no_options():
 
 
 def test_an_error_code_does_not_turn_numbers_into_text_silently():
-    with pytest.raises(Refused, match="is numeric, but line 2 contains 'ERR'"):
-        parse("a,b\n1,ERR\n2,ERR\n3,ERR\n4,9.5\n5,12.5\n")
+    with pytest.raises(Refused, match="is numeric, but line 2 contains 'OVER'"):
+        parse("a,b\n1,OVER\n2,OVER\n3,OVER\n4,9.5\n5,12.5\n")
     table = CsvTable(io.BytesIO(b"a,b\n1,A\n2,B\n3,7\n"), CsvOptions())
     assert table.warnings == ["the column 'b' has numbers, but is imported as text because of 'A'"]
 

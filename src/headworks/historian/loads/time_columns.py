@@ -1,0 +1,70 @@
+"""Finds the columns that have the time of an export's rows, by their titles or else by their cells."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+
+from headworks.errors import Refused
+from headworks.tabular.dates import CLOCK, DATE_AND_TIME
+from headworks.tabular.times import quoted_path
+
+PANDAS_INDEX = "__index_level_0__"  # the unnamed index of a table
+ENDING = re.compile(r"(hour|interval|period).?end(ing)?\b|^HE$", re.IGNORECASE)
+_TITLES = ("time", "timestamp", "datetime", "date", "_time", "t_stamp")
+_START = re.compile(r"(?<![a-z])(?i:start|from|beginn?|von|van)(?![a-z])|[a-z](Start|From)")
+_HOUR = re.compile(r"hour|hr|stunde|hora|heure|uur|ora", re.IGNORECASE)
+_ZONE = re.compile(r"time.?zone|tz|zeitzone|utc.?offset", re.IGNORECASE)
+Sample = Mapping[str, Sequence[str]]  # the cells of the first rows, by column
+
+
+def find_time_columns(sample: Sample) -> list[str]:
+    """A time, or a date and a time of day. Raises Refused."""
+    titled = {name.lower(): name for name in sample if name.lower() in _TITLES}
+    if titled.keys() == {"date", "time"} and "key" not in sample:
+        return [titled["date"], titled["time"]]
+    if not titled and PANDAS_INDEX in sample:
+        return [PANDAS_INDEX]
+    candidates = ["time"] if "time" in sample else list(titled.values()) or _dated(sample)
+    if len(candidates) == 1 and _are_clocks(sample[candidates[0]]):
+        return [*_dated(sample)[:1], candidates[0]]
+    if len(candidates) == 1 or (candidates and _START.search(candidates[0])):
+        return _with_clock(candidates[0], sample)
+    options = [shlex.quote(f"time={quoted_path('+'.join(_with_clock(name, sample)))}") for name in candidates[:3]]
+    remedy = " or ".join(f"`--field {option}`" for option in options) or "--field time=COLUMN"
+    raise Refused(
+        "its time column is unknown", hint=f"name it with {remedy}; the columns are {', '.join(sample)[:500]}"
+    )
+
+
+def zone_column(sample: Sample) -> list[str]:
+    """The column that states the zone of each local time, if any."""
+    titled = (name for name, cells in sample.items() if _ZONE.fullmatch(name) and cells)
+    return [name for name in titled if re.fullmatch(r"[A-Z][\w/:+-]+|[-+]\d\d:\d\d", sample[name][0])][:1]
+
+
+def _dated(sample: Sample) -> list[str]:
+    return [name for name, cells in sample.items() if _dates(cells)]
+
+
+def _dates(cells: Sequence[str]) -> bool:
+    return bool(cells and DATE_AND_TIME.fullmatch(cells[0]))
+
+
+def _are_clocks(cells: Sequence[str]) -> bool:
+    return bool(cells and re.match(CLOCK, cells[0]))
+
+
+def _with_clock(name: str, sample: Sample) -> list[str]:
+    """A time of day follows a bare date. It is a field, such as the sunrise, if no date has several."""
+    names = list(sample)
+    if not (_dates(sample[name]) and ":" not in sample[name][0]):
+        return [name]
+    for following in names[names.index(name) + 1 :][:2]:
+        cells = sample[following]
+        is_hour = (ENDING.search(following) or _HOUR.fullmatch(following)) and cells[0].isdecimal()
+        has_several = len(set(zip(sample[name], cells, strict=True))) > len(set(sample[name]))
+        if (is_hour or _are_clocks(cells)) and (has_several or name.lower() not in _TITLES):
+            return [name, following]
+    return [name]

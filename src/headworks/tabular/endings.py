@@ -1,0 +1,144 @@
+"""Finds where the data of an export begins and ends: units below the header, footers, and an unfinished last line.
+
+Many finished files lack a final newline, so that alone proves nothing. The last line counts as unfinished if it has
+too few cells, or if its last cell looks like the beginning of those above it: `1.25` below `1.100000E-2`.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Sequence
+from itertools import islice
+from typing import IO, NamedTuple
+
+from headworks.foundation.sizes import pluralize
+from headworks.tabular.dates import DATE_AND_TIME
+from headworks.tabular.layout import LINE_CHARACTERS_MAX, CsvRow, TableLayout, read_rows
+
+EDGE_ROWS_MAX = 20  # of a footer, and between the header and the data
+TAIL_ROWS, EVIDENCE_ROWS_MIN = 200, 10
+WINCC_COUNT = "$RT_COUNT$"
+_FRACTION = re.compile(r"[-+]?\d+[.,](\d+)([eE][-+]?\d+)?")
+_BROKEN_NUMBER = re.compile(r"[-+]?\d+([.,]|([.,]\d+)?[eE][-+]?)|[-+]")
+
+
+class Extent(NamedTuple):
+    """The layout without the lines that are not data, and a warning for each omission."""
+
+    layout: TableLayout
+    warnings: list[str]
+    unfinished_line: int = 0
+
+
+def data_extent(file: IO[str], layout: TableLayout, *, has_times: bool) -> Extent:
+    """If `has_times`, rows at either end that have no time are omitted. A given last line is final."""
+    warnings = list[str]()
+    dated = list[int]()
+    if has_times:
+        rows = read_rows(file, layout.delimiter, layout.last_line, strict=False)
+        head = list(islice((row for row in rows if row.line >= layout.data_line), EDGE_ROWS_MAX))
+        first = next((row for row in head if layout.fits(row) and _dated_columns(row)), None)
+        dated = _dated_columns(first) if first else []
+        labels = head[: head.index(first)] if first else []
+        if first and labels and not any(re.match(r"\s*[-+]?\d", cell) for row in labels for cell in row.cells):
+            warnings.append(f"skipped {pluralize(len(labels), 'row')} without a time below the header")
+            layout = layout._replace(data_line=first.line)
+    if layout.last_line:
+        return Extent(layout, warnings)
+    count, lines = _tail(file)
+    lines = lines[max(0, layout.data_line - (count - len(lines) + 1)) :]
+    rows_below = [_cells(line, layout.delimiter) for line in lines]
+    footer = _footer_length(lines, rows_below, dated)
+    if labelled := [cells for cells in rows_below[len(lines) - footer :] if any(cells)]:
+        label = next(filter(None, labelled[0]))
+        warnings.append(f"skipped a footer of {pluralize(len(labelled), 'row')} that begins with {label[:40]!r}")
+    if footer or not lines or lines[-1].endswith(("\n", "\r")):
+        return Extent(layout._replace(end_line=count - footer), warnings)
+    above = [cells for cells in rows_below[:-1] if len(cells) >= len(layout.names) and any(cells)]
+    is_finished = _is_finished(lines, rows_below[-1], above, len(layout.names))
+    if is_finished is None:
+        warnings.append(f"line {count} has no line end; if the file is still being written, its last value may be cut")
+    if is_finished is False:
+        return Extent(layout._replace(end_line=count - 1), warnings, count)
+    return Extent(layout._replace(end_line=count), warnings)
+
+
+def _dated_columns(row: CsvRow) -> list[int]:
+    """Unix times count as well."""
+    texts = enumerate(map(str.strip, row.cells))
+    return [index for index, text in texts if DATE_AND_TIME.fullmatch(text) or re.fullmatch(r"1\d{9}(\d{3})?", text)]
+
+
+def _tail(file: IO[str]) -> tuple[int, list[str]]:
+    """The number of lines, and the last ones."""
+    file.seek(0)
+    count, tail = 0, ""
+    while chunk := file.read(1 << 20) + file.readline(LINE_CHARACTERS_MAX):
+        count += line_ends(chunk)
+        tail = tail[-2 * LINE_CHARACTERS_MAX :] + chunk
+    lines = list(io.StringIO(tail.removesuffix("\x1a"), newline=""))
+    is_open = bool(lines) and not lines[-1].endswith(("\n", "\r"))
+    return count + is_open, lines[-TAIL_ROWS:]
+
+
+def line_ends(text: str) -> int:
+    """The number of line ends of any kind."""
+    return text.count("\n") + (text.count("\r") - text.count("\r\n") if "\r" in text else 0)
+
+
+def _cells(line: str, delimiter: str) -> list[str]:
+    try:
+        return [cell.strip() for cell in next(csv.reader([line], delimiter=delimiter, skipinitialspace=True), [])]
+    except csv.Error:
+        return [line]
+
+
+def _footer_length(lines: Sequence[str], rows: Sequence[list[str]], dated: Sequence[int]) -> int:
+    """A footer has a label, and no time. A line with an odd number of quotes may continue a cell."""
+    length = 0
+    for number, (line, cells) in enumerate(islice(zip(reversed(lines), reversed(rows), strict=True), EDGE_ROWS_MAX), 1):
+        if not (label := next(filter(None, cells), "")):
+            continue
+        times = [cells[index] for index in dated if index < len(cells)]
+        has_time = any(text[:1].isdigit() or DATE_AND_TIME.fullmatch(text) for text in times)
+        is_footer = dated and not has_time and not re.match(r"[-+]?\d", label) and line.count('"') % 2 == 0
+        if label != WINCC_COUNT and not is_footer:
+            break
+        length = number
+    return length
+
+
+def _is_finished(lines: Sequence[str], cells: list[str], above: Sequence[list[str]], width: int) -> bool | None:
+    """None if the cells do not tell."""
+    if not any(cells):
+        return True
+    if lines[-1].count('"') % 2 and (lines[-1].endswith('"') or any(line.count('"') % 2 for line in lines[:-1])):
+        return True  # a cell of several lines; the parser refuses one that is still open
+    if len(cells) < width or lines[-1].count('"') % 2:
+        return False
+    last = cells[-1]
+    if not last or len(cells) > width or lines[-1].rstrip().endswith('"'):
+        return True
+    earlier = [row[width - 1] for row in above if row[width - 1]]
+    if not earlier or last in earlier:
+        return True if earlier else None
+    if _is_cut(last, earlier):
+        return False
+    return len(last) >= max(map(len, earlier)) or None
+
+
+def _is_cut(last: str, earlier: Sequence[str]) -> bool:
+    fractions = list(map(_FRACTION.fullmatch, earlier))
+    if all(fractions) and _BROKEN_NUMBER.fullmatch(last) and last != "-":
+        return True
+    if all(fractions) and (own := re.fullmatch(r"[-+]?\d+(?:[.,](\d+))?", last)):
+        decimals = [match[1] for match in fractions if match]
+        is_padded = len(set(map(len, decimals))) == 1 and any(digits[1:].endswith("0") for digits in decimals)
+        has_exponents = all(match and match[2] for match in fractions)
+        if has_exponents or (is_padded and len(own[1] or "") < len(decimals[0])):
+            return True
+    whole = re.split("[.,]", earlier[-1])[0]
+    is_short = len(last) < len(whole) and all(len(text) > len(last) for text in earlier)
+    return len(earlier) >= EVIDENCE_ROWS_MIN and is_short and whole.startswith(last)

@@ -1,0 +1,135 @@
+"""Opens the export of a logger or historian as one table, for `hw topic load` and `hw topic produce --csv`.
+
+A workbook, or InfluxDB's several tables, are first rewritten as plain CSV in which each row keeps its line number.
+Read next: `endings.py`, `columns.py`, `times.py`.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import shlex
+import tempfile
+from collections.abc import Iterable
+from contextlib import ExitStack
+from itertools import islice, takewhile
+from typing import IO, NamedTuple
+
+from headworks.errors import Refused
+from headworks.tabular.columns import IDENTIFIER, possible_numbers
+from headworks.tabular.dates import DATE_AND_TIME
+from headworks.tabular.day_rows import DayColumns, day_columns
+from headworks.tabular.decoding import FALLBACK, detect_encoding
+from headworks.tabular.endings import data_extent, line_ends
+from headworks.tabular.influx import is_influx, joined_tables
+from headworks.tabular.layout import DELIMITERS, CsvOptions, CsvRow, TableLayout, detect_layout, numbered, read_rows
+
+TITLE_ROWS_MAX = 50
+WORKBOOK_BYTES_MAX = 64 << 20
+_POINT = "\ue000"  # stands for the decimal separator of a workbook's numbers until that of its texts is known
+
+
+class Export(NamedTuple):
+    """`names` has a name for each column. `preamble` has the text of the title rows."""
+
+    text: IO[str]
+    layout: TableLayout
+    names: list[str]
+    preamble: list[str]
+    warnings: list[str]
+    unfinished_line: int
+    days: DayColumns | None
+
+
+def open_export(
+    file: IO[bytes], options: CsvOptions, stack: ExitStack, *, has_times: bool, is_load: bool = False
+) -> Export:
+    """The file must be seekable. A load also takes rows of days, and repeated titles. Raises Refused."""
+    warnings = list[str]()
+    file.seek(0)
+    if file.read(4) == b"PK\x03\x04":
+        text = _as_csv(_sheet_rows(file, options), stack)
+        options = options._replace(delimiter=",")
+    else:
+        if (encoding := detect_encoding(file, options.encoding)) == FALLBACK and not options.encoding:
+            warnings.append(f"the file is not UTF-8; reading it as {FALLBACK} (override with --encoding)")
+        text = io.TextIOWrapper(file, encoding, newline="")
+        stack.callback(text.detach)  # the caller owns the file
+    if not (options.header_line or options.columns) and is_influx(text):
+        file.seek(-1, io.SEEK_END)
+        text = _as_csv(joined_tables(text), stack, is_closed=file.read(1) in b"\n\r\0")
+        options = options._replace(delimiter=",", header_line=1)
+    layout, days = _day_layout(text, options) if is_load else (None, None)
+    layout = layout or detect_layout(text, options, numbers_repeats=is_load)
+    names = [name or f"column_{number}" for number, name in enumerate(layout.names, 1)]
+    if len(set(names)) < len(names):
+        raise Refused("two columns have the same name", hint="name the columns with --header-line and --columns")
+    rows = read_rows(text, layout.delimiter, None, strict=False)
+    titles = islice(takewhile(lambda row: row.line < layout.data_line, rows), TITLE_ROWS_MAX)
+    preamble = [" ".join(row.cells) for row in titles if row.cells[: len(names)] != layout.names]
+    extent = data_extent(text, layout, has_times=has_times)
+    warnings += [*extent.warnings, *filter(None, [layout.warning])]
+    return Export(text, extent.layout, names, preamble, warnings, extent.unfinished_line, days)
+
+
+def _day_layout(text: IO[str], options: CsvOptions) -> tuple[TableLayout | None, DayColumns | None]:
+    """Numbered columns are channels if the rows have a time of day."""
+    for delimiter in () if options.columns or options.header_line else (options.delimiter or DELIMITERS):
+        rows = list(islice(read_rows(text, delimiter, options.last_line, strict=False), TITLE_ROWS_MAX))
+        for index, header in enumerate(rows[:-1]):
+            if not (days := day_columns(header.cells)):
+                continue
+            dates = filter(None, (DATE_AND_TIME.fullmatch(cell.strip()) for row in rows[index:] for cell in row.cells))
+            if any(int(match["H"] or 0) or int(match["M"] or 0) for match in dates) and days.is_numbered:
+                break
+            names = numbered([" ".join(cell.split()) for cell in header.cells[: header.width]])
+            data_line = max(options.data_line or 0, header.line + 1)
+            return TableLayout(delimiter, names, data_line, options.last_line, index), days
+    return None, None
+
+
+def _sheet_rows(file: IO[bytes], options: CsvOptions) -> Iterable[CsvRow]:
+    from headworks.tabular.workbooks import read_workbook
+
+    file.seek(0)
+    if len(content := file.read(WORKBOOK_BYTES_MAX + 1)) > WORKBOOK_BYTES_MAX:
+        raise Refused(f"the workbook is larger than {WORKBOOK_BYTES_MAX >> 20} MB", hint="export it as CSV")
+    workbook = read_workbook(content, options.sheet, _POINT, is_export=True)
+    if len(sheets := {name: rows for name, rows in workbook.items() if rows}) > 1:
+        largest = max(sheets, key=lambda name: len(sheets[name]))
+        hint = f"load one at a time, as with `--sheet {shlex.quote(largest)}`"
+        raise Refused(f"it has the sheets {', '.join(sheets)[:500]}", hint=hint)
+    rows = next(iter(sheets.values()), [])
+    decimal, width = options.decimal or _decimal_of_texts(rows), max((len(row.cells) for row in rows), default=0)
+    for line, cells in rows:
+        texts = [" ".join(cell.splitlines()).replace(_POINT, decimal) for cell in cells]
+        yield CsvRow(line, texts + [""] * (width - len(texts)))
+
+
+def _decimal_of_texts(rows: Iterable[CsvRow]) -> str:
+    """A sheet may have numbers as text, such as `0,11`, beside real ones."""
+    doubtful = None
+    for line, text in ((row.line, cell.strip()) for row in rows for cell in row.cells if "," in cell or "." in cell):
+        marks = [mark for mark in ".," if possible_numbers(text, mark)]
+        if len(marks) == 1 and not IDENTIFIER.fullmatch(text):
+            return marks[0]
+        if len(marks) == 2 and "," in text:
+            doubtful = doubtful or f"line {line}: {text} could have a decimal or a thousands separator"
+    if doubtful:
+        raise Refused(doubtful, hint="specify the decimal separator with `--decimal .` or `--decimal ,`")
+    return "."
+
+
+def _as_csv(rows: Iterable[CsvRow], stack: ExitStack, *, is_closed: bool = True) -> IO[str]:
+    """Unless `is_closed`, the last line has no line end."""
+    text = stack.enter_context(tempfile.TemporaryFile("w+", encoding="utf-8", newline=""))  # noqa: SIM115
+    writer, line = csv.writer(buffer := io.StringIO(newline=""), lineterminator="\r\n"), 1
+    for row in rows:
+        writer.writerow(row.cells)
+        content = "\n" * (row.line - line) + buffer.getvalue().removesuffix("\r\n")
+        line += line_ends(content)
+        text.write(content)
+        buffer.seek(0)
+        buffer.truncate()
+    text.write("\n" if is_closed else "")
+    return text

@@ -1,0 +1,96 @@
+"""Recognizes the time zone that an export states, in a title or beside each time. Pure. Read next: `times.py`."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from functools import lru_cache
+from typing import NamedTuple
+
+from headworks.model.signals.device_values import parse_zone
+
+_ZONES = {
+    "Europe/Berlin": "CET CEST",
+    "Europe/Lisbon": "WET WEST",
+    "Europe/Athens": "EET EEST",
+    "Europe/London": "BST",
+    "America/New_York": "EST EDT",
+    "America/Chicago": "CST CDT",
+    "America/Denver": "MST MDT",
+    "America/Los_Angeles": "PST PDT",
+    "Australia/Sydney": "AEST AEDT",
+    "Pacific/Auckland": "NZST NZDT",
+    "Asia/Kolkata": "IST",
+    "Asia/Tokyo": "JST",
+}
+_USUAL_ZONE = {name: zone for zone, names in _ZONES.items() for name in names.split()}
+_SEVERAL_MEANINGS = ("BST", "CST", "IST")  # also in Bangladesh, China and Ireland
+_GERMAN = {"MEZ": "CET", "MESZ": "CEST"}
+_NAME = re.compile(rf"(?<![A-Za-z])({'|'.join([*_USUAL_ZONE, *_GERMAN])})(?![A-Za-z])")
+_OFFSET = re.compile(r"(?<![a-z])(?:(?:utc|gmt) ?|(?=[-+]\d\d:\d\d))(?:([-+])([01]?\d)(?::?([0-5]\d))?)?(?![a-z\d])")
+_IANA = re.compile(r"\b(Africa|America|Asia|Atlantic|Australia|Europe|Pacific)(/[A-Za-z_]+)+")
+_MAY_BE_LOCAL = re.compile(r"\d\) *[a-z]|dst|daylight|local")  # as in Windows' `(UTC+01:00) Amsterdam`
+
+
+class StatedZone(NamedTuple):
+    """Many programs write `CET` all year. Then `local` is the zone with daylight saving time that may be meant."""
+
+    zone: tzinfo
+    local: tzinfo | None = None
+
+
+def stated_zone(text: str, own: tzinfo) -> StatedZone | None:
+    """The zone in a title such as `Date Time, GMT+02:00`. `own` decides what an abbreviation means."""
+    with suppress(ValueError):
+        if match := _IANA.search(text):
+            return StatedZone(parse_zone(match[0]))
+    if match := _OFFSET.search(text.lower()):
+        offset = timedelta(hours=int(match[2] or 0), minutes=int(match[3] or 0))
+        fixed = timezone(-offset if match[1] == "-" else offset)
+        return StatedZone(fixed, own if _MAY_BE_LOCAL.search(text.lower()) else None)
+    if not (names := [_GERMAN.get(name, name) for name in _NAME.findall(text)]):
+        return None
+    year = datetime.now(UTC).year
+    is_own = names[0] in _offsets_by_name(own, year)
+    local = own if is_own else parse_zone(_USUAL_ZONE[names[0]])
+    if len(set(names)) > 1:
+        return StatedZone(local)
+    fixed = timezone(_offsets_by_name(local, year)[names[0]])
+    return StatedZone(fixed, own if names[0] in _SEVERAL_MEANINGS else local)
+
+
+@lru_cache(maxsize=1024)
+def zone_named(name: str, own: tzinfo, year: int) -> tzinfo | None:
+    """The zone of a time that ends with `name`; None if that is unknown, or has several meanings."""
+    name = _GERMAN.get(name, name)
+    if name in _offsets_by_name(own, year):
+        return timezone(_offsets_by_name(own, year)[name])
+    if name == "Z":
+        return UTC
+    if name in _SEVERAL_MEANINGS or not any(form.fullmatch(name) for form in (_NAME, _IANA)):
+        is_offset = _OFFSET.fullmatch(name.lower()) or re.fullmatch(r"[-+]\d\d(\d\d)?", name)
+        if not is_offset:
+            return None
+    stated = stated_zone(f"UTC{name}" if name[0] in "+-" else name, own)
+    return stated.zone if stated else None
+
+
+def usual_zone(name: str) -> str:
+    """The best known zone with this abbreviation, or an empty string."""
+    return _USUAL_ZONE.get(name, "")
+
+
+def standard_offset(zone: tzinfo, year: int) -> tzinfo:
+    """The zone as a device keeps it that ignores daylight saving time."""
+    return timezone(min(_offsets_by_name(zone, year).values()))
+
+
+def zone_option(zone: tzinfo) -> str:
+    """The zone as `zone=` takes it."""
+    return str(zone).removeprefix("UTC") or "UTC"
+
+
+def _offsets_by_name(zone: tzinfo, year: int) -> dict[str, timedelta]:
+    seasons = (datetime(year, month, 15, tzinfo=zone) for month in (1, 7))
+    return {moment.tzname() or "": moment.utcoffset() or timedelta() for moment in seasons}

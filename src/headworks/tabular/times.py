@@ -1,0 +1,183 @@
+"""Converts the times of an export to instants. Pure. Read next: `repeated_hour.py`.
+
+A time has two instants in milliseconds, which are usually equal. The first is earlier if the clocks repeat that local
+time, and later if they skip it.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta, tzinfo
+
+from headworks.model.signals.device_values import NUMERIC, UNITS_PER_S, example, parse_time
+from headworks.tabular.columns import BadCell
+from headworks.tabular.dates import DATE_AND_TIME, parse_in_order, pattern_of, possible_orders
+from headworks.tabular.stated_zones import standard_offset, stated_zone, usual_zone, zone_named, zone_option
+
+EPOCH, MS = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
+_END_OF_DAY = re.compile(r"(?<![\d:.])24(?=[:.]00)|24(?=(00){0,2}$)")
+_ZONE_NAME = re.compile(r"(?<![A-Za-z])(?!AM|PM)([A-Z]{3,5})(?![A-Za-z])(?!.*[A-Z]{3})")
+_ZONE_TITLE = re.compile(r"time.?zone|zeitzone|\btimes? (are )?in\b", re.IGNORECASE)
+
+
+class TimeReader:
+    """`columns` have the time. `zone` and `pattern` are those of `--field time=`, and `default` is the platform's zone.
+
+    Set `has_ends` if the times are the ends of intervals: the last one before a clock change may then still have the
+    old offset, as in 01:45, 02:00, 03:15. Methods raise BadCell.
+    """
+
+    def __init__(
+        self, columns: Sequence[str], default: tzinfo, zone: tzinfo | None, pattern: str, preamble: Sequence[str] = ()
+    ) -> None:
+        self._columns, self._declared, self.pattern = columns, zone, pattern
+        self.zone, self.has_ends, self.warning = zone or default, False, ""
+        self.detected_pattern = ""  # of the first time, without a `pattern`
+        self._order = ""
+        self._statement, self._stated = "", self.zone  # the two zones must agree on each time
+        literals = re.sub("(?<![A-Z])Z$", " UTC", re.sub("%.", " ", pattern))
+        notes = () if zone else filter(_ZONE_TITLE.search, preamble)
+        for text in (literals, " ".join(columns), *notes):
+            if not (stated := stated_zone(text, self.zone)):
+                continue
+            if zone and text is literals:  # some devices append a Z to local times
+                self.warning = "" if stated.zone == zone else f"the times state a zone, but are read in {zone}"
+            elif not (zone and stated.local):
+                self._statement, self._stated = (pattern if text is literals else text), stated.zone
+                self.zone = zone or stated.local or stated.zone
+            break
+
+    def detect(self, texts: Collection[str]) -> None:
+        """Call this with some distinct times first. They must show which part of a date is the day."""
+        if self.pattern or self._order or not (orders := possible_orders(texts)):
+            return
+        text = next(filter(DATE_AND_TIME.fullmatch, texts))
+        if len(orders) > 1:
+            hint = f"use {' or '.join(self.remedy(pattern=pattern_of(text, order)) for order in orders)}"
+            raise BadCell(f"the order of day and month in {example(text)} is ambiguous", text, hint)
+        self._order = orders[0]
+        self.detected_pattern = pattern_of(text, self._order)
+
+    def instants(self, text: str) -> tuple[int, int]:
+        """See the module's docstring."""
+        if not text:
+            raise BadCell("the time is missing", text, "fill it in, or delete the row")
+        try:
+            moment, name = self._parsed(text)
+            if name and not (named := zone_named(name, self.zone, moment.year)):
+                raise self._unknown_zone(text, name)
+            if moment.tzinfo:
+                return (_milliseconds(moment),) * 2
+            return _both(moment, named) if name and named else self.localized(moment, text)
+        except (ValueError, OverflowError) as error:
+            raise BadCell(f"{example(text)} is not a valid time", text, self._format_hint(text)) from error
+
+    def _parsed(self, text: str) -> tuple[datetime, str]:
+        """The time, and the name of any zone that still applies to it."""
+        if self.pattern in UNITS_PER_S or (not self.pattern and NUMERIC.fullmatch(text)):
+            return parse_time(text, UTC, 0, self.pattern), ""
+        if not self.pattern:
+            with suppress(ValueError):
+                return datetime.fromisoformat(text.replace(" UTC", "Z")), ""
+            return parse_in_order(text, self._order or "ymd")
+        name = ""
+        if "%z" in self.pattern and (match := _ZONE_NAME.search(text)):
+            name, text = match[0], f"{text[: match.start()]}+0000{text[match.end() :]}"
+        try:
+            moment = datetime.strptime(text, self.pattern)
+        except ValueError:
+            moment = datetime.strptime(_END_OF_DAY.sub("00", text, 1), self.pattern)
+            if moment.hour or moment.minute or moment.second:
+                raise
+            moment += timedelta(days=1)
+        return moment.replace(tzinfo=None) if name else moment, name
+
+    def localized(self, moment: datetime, text: str) -> tuple[int, int]:
+        """The instants of a local time. Raises OverflowError."""
+        first_ms, second_ms = _both(moment, self.zone)
+        if self._stated is not self.zone and _both(moment, self._stated) != (first_ms, second_ms):
+            hint = f"use {self.remedy(zone=self._stated)}"
+            if self._declared:
+                hint += ", or if the title is wrong, rename the column with --columns"
+            elif first_ms <= second_ms:
+                hint += f", or for local times {self.remedy(zone=self.zone)}"
+            message = f"the file states {example(self._statement)}, but {self.zone} has another offset at {text}"
+            raise BadCell(message, text, hint)
+        if self.has_ends and first_ms >= second_ms:
+            earlier_ms, later_ms = _both(moment - MS, self.zone)
+            if earlier_ms <= later_ms:
+                return earlier_ms + 1, later_ms + 1
+        return first_ms, second_ms
+
+    def is_end_of_repetition(self, second_ms: int) -> bool:
+        """Whether a time with two instants is the end of the repeated hour, which `has_ends` makes ambiguous."""
+        return not (EPOCH + second_ms * MS).astimezone(self.zone).fold
+
+    def constant_offset_ms(self, start: datetime, end: datetime) -> int | None:
+        """The offset of a period of local time, or None if its times need `localized`."""
+        edges = (edge.replace(fold=fold) for edge in (start - MS, end) for fold in (0, 1))
+        offset, *others = {zone.utcoffset(edge) for edge in edges for zone in (self.zone, self._stated)}
+        return None if others or offset is None else offset // MS
+
+    def remedy(self, *, zone: tzinfo | None = None, pattern: str | None = None) -> str:
+        """The option that changes one setting, and keeps the others."""
+        words = [quoted_path("+".join(self._columns))]
+        if pattern := self.pattern if pattern is None else pattern:
+            words.append(f'format="{pattern}"' if " " in pattern else f"format={pattern}")
+        if zone := zone or self._declared:
+            words.append(f"zone={zone_option(zone)}")
+        return f"`--field {shlex.quote('time=' + ' '.join(words))}`"
+
+    def fixed_offset_hint(self, time_ms: int) -> str:
+        """The remedy for a file without clock changes."""
+        fixed = standard_offset(self.zone, (EPOCH + time_ms * MS).year)
+        return f"if the device ignores daylight saving time, use {self.remedy(zone=fixed)}"
+
+    def skipped(self, text: str, time_ms: int, *, can_shift: bool = True) -> BadCell:
+        """The refusal of a time that the clocks skip."""
+        hint = f"{self.fixed_offset_hint(time_ms)}; otherwise omit such rows with `--skipped-hour skip`"
+        hint += ", or move them an hour on with `--skipped-hour shift`" if can_shift else ""
+        return BadCell(f"{example(text)} does not exist in {self.zone}", text, hint)
+
+    def _unknown_zone(self, text: str, name: str) -> BadCell:
+        hint = "add `zone=` to the --field `time`, with a zone that has this abbreviation"
+        if usual := stated_zone(usual_zone(name), self.zone):
+            hint = f"name a zone that has it, as in {self.remedy(zone=usual.zone)}"
+        return BadCell(f"{example(name)} is not an abbreviation of {self.zone}", text, hint)
+
+    def _format_hint(self, text: str) -> str:
+        for order in possible_orders([text]) if self.pattern else ():
+            with suppress(ValueError):
+                parse_in_order(text, order)
+                return f"correct it, or let the format be detected with {self.remedy(pattern='')}"
+        if DATE_AND_TIME.fullmatch(text) or self._order:
+            return "correct it, or delete the row"
+        return """declare its format in the codes of strptime, such as --field 'time=COLUMN format="%d.%m.%Y %Hh%M"'"""
+
+
+def with_zone_names(definition: str) -> str:
+    """A `--field` for `parse_rule`, which refuses `%Z`. In a file, `%z` also matches the abbreviation of a zone."""
+    return definition.replace("%Z", "%z")
+
+
+def time_columns_of(path: str, names: Collection[str]) -> list[str]:
+    """`Day+Clock` stands for two columns."""
+    return [path] if path in names else path.split("+")
+
+
+def quoted_path(column: str) -> str:
+    """A column as the path of a `--field`."""
+    if re.fullmatch(r"\w[\w+/]*", column):
+        return column
+    return f"'{column}'" if '"' in column else f'"{column}"'
+
+
+def _both(moment: datetime, zone: tzinfo) -> tuple[int, int]:
+    return _milliseconds(moment.replace(tzinfo=zone)), _milliseconds(moment.replace(tzinfo=zone, fold=1))
+
+
+def _milliseconds(moment: datetime) -> int:
+    return (moment - EPOCH) // MS

@@ -1,0 +1,3 @@
+"""The fixtures of an archived topic."""
+
+from support.history import history, history_broker  # noqa: F401
