@@ -64,6 +64,7 @@ class Column:
         self.separated, self.separated_line = "", 0  # the first number that contains a point or a comma
         self._numbers = self._booleans = self._others = self._outages = 0
         self._first_other, self._repeats = (0, ""), 0
+        self._seen_outages = set[str]()
 
     @property
     def kind(self) -> str:
@@ -83,6 +84,7 @@ class Column:
             return
         if text.lower() in self.outages:
             self._outages += 0 if self.is_signal else count
+            self._seen_outages.add(text)
         elif IDENTIFIER.fullmatch(text) and not self.is_declared and not self.is_stored:
             self.is_string = True
         elif self.observe_separator(line, text):
@@ -110,8 +112,10 @@ class Column:
         words = self._others + self._outages
         if self._numbers and self._others and (self._numbers >= words or self._repeats == words or self.is_stored):
             raise self.misfit(text, line)
-        self.is_string = self._others > 0 if self._numbers else words > self._booleans
-        if self._numbers and self._others:
+        has_states = self._outages > self._numbers and len(self._seen_outages) > 1
+        self.is_string = bool(self._others or has_states) if self._numbers else words > self._booleans
+        if self._numbers and self.is_string:
+            text = text or min(self._seen_outages)
             self.warning = f"the column {self.name!r} has numbers, but is imported as text because of {text[:80]!r}"
 
     def misfit(self, text: str, line: int = 0) -> Refused:

@@ -18,7 +18,8 @@ from headworks.tabular.dates import DATE_AND_TIME
 from headworks.tabular.layout import LINE_CHARACTERS_MAX, CsvRow, TableLayout, read_rows
 
 EDGE_ROWS_MAX = 20  # of a footer, and between the header and the data
-TAIL_ROWS, EVIDENCE_ROWS_MIN = 200, 10
+TAIL_ROWS = 200
+EVIDENCE_ROWS_MIN, EVIDENCE_DIGITS_MIN = 10, 6  # fewer may agree by chance
 WINCC_COUNT = "$RT_COUNT$"
 _FRACTION = re.compile(r"[-+]?\d+[.,](\d+)([eE][-+]?\d+)?")
 _BROKEN_NUMBER = re.compile(r"[-+]?\d+([.,]|([.,]\d+)?[eE][-+]?)|[-+]")
@@ -136,6 +137,7 @@ def _is_cut(last: str, earlier: Sequence[str]) -> bool:
     if all(fractions) and (own := re.fullmatch(r"[-+]?\d+(?:[.,](\d+))?", last)):
         decimals = [match[1] for match in fractions if match]
         is_padded = len(set(map(len, decimals))) == 1 and any(digits[1:].endswith("0") for digits in decimals)
+        is_padded &= sum(map(len, decimals)) >= EVIDENCE_DIGITS_MIN
         has_exponents = all(match and match[2] for match in fractions)
         if has_exponents or (is_padded and len(own[1] or "") < len(decimals[0])):
             return True

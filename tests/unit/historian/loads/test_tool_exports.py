@@ -239,7 +239,7 @@ def test_the_layouts_of_tools(content, command, expected):
     ("values", "verdict"),
     [
         ("1.100000E-2 1.25", "unfinished"),
-        ("1.10 2.25 3.5", "unfinished"),
+        ("1.10 2.25 2.50 3.5", "unfinished"),
         ("1.5 2.25 3.", "unfinished"),
         (" ".join(map(str, range(29100, 29112))) + " 291", "unfinished"),
         ('1 2 "3', "unfinished"),
