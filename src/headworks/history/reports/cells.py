@@ -11,6 +11,7 @@ from headworks.model.history.reports import MeasureSpec
 
 NAMED_KEYS_MAX = 3  # in a note
 SIGNIFICANT_DIGITS, INCREASE_DECIMALS = 12, 7  # the rest is the rounding error of sums and differences
+_EXACT_INCREASE_MAX = 10.0 ** (SIGNIFICANT_DIGITS - INCREASE_DECIMALS)
 NoteKind = Literal[
     "missing",
     "reset",
@@ -97,9 +98,9 @@ class Totals:
             values = [value for cell in cells if (value := self.values[cell]) is not None]
             for value in values[-1:] if self.measure.kind == "last" else values:
                 merged.add(number, value)
-            merged.held_ms[number] = sum(self.held_ms[cell] for cell in cells)
-            merged.covered_ms[number] = sum(self.covered_ms[cell] for cell in cells)
-            merged.missing_ms[number] = sum(self.missing_ms[cell] for cell in cells)
+            merged.held_ms[number] = sum(map(self.held_ms.__getitem__, cells))
+            merged.covered_ms[number] = sum(map(self.covered_ms.__getitem__, cells))
+            merged.missing_ms[number] = sum(map(self.missing_ms.__getitem__, cells))
             for cell in filter(self.notes.__contains__, cells):
                 merged._add_notes(number, self.notes[cell])
         return merged
@@ -134,6 +135,8 @@ class Totals:
             values = [total and total / unit_ms for total in values]
         elif kind == "increase":
             values = [total and round(total, INCREASE_DECIMALS) for total in values]
+            if all(map(_EXACT_INCREASE_MAX.__gt__, map(abs, filter(None, values)))):
+                return [None if total is None else total + 0.0 for total in values]  # `rounded` is slow
         return [None if value is None else rounded(value) for value in values]
 
     def times(self) -> list[int | None]:

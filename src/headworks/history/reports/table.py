@@ -138,6 +138,8 @@ class _Rows:
             else item.coverages
             for measure, item in zip(self._measures, figures, strict=True)
         ]
+        if len(columns) == 1:
+            return [rate or 0.0 for rate in columns[0]]
         return [min([rate for rate in rates if rate is not None], default=0.0) for rates in zip(*columns, strict=True)]
 
     def _notes(self, figures: Sequence[Figures], cell: int) -> str:
