@@ -37,7 +37,11 @@ def message_gap_s(stored_gap_s: float, timestamp_gap_s: float) -> float:
 
 
 def after_gap(cadence: Cadence, gap_s: float, *, is_repetition: bool) -> Cadence:
-    """Account for a message. A repetition has the same content as the previous one."""
+    """Account for a message. A repetition has the same content as the previous one.
+
+    The first gap of 60 s is the estimate, and three more raise its score to 3, which establishes it. After five more,
+    an outage of an hour only lowers the score from 8 to 6. Gaps of 60, 200 and 15 s each replace the estimate.
+    """
     repeats = cadence.repeats or is_repetition
     if _is_near(gap_s, cadence.interval_s):  # the usual case, in which `replace` and `min` would double the cost
         interval_s = cadence.interval_s + SMOOTHING * (gap_s - cadence.interval_s)
@@ -55,7 +59,11 @@ def _is_near(gap_s: float, interval_s: float) -> bool:
 
 
 def with_proven_interval(cadence: Cadence, previous: Cadence, gap_s: float) -> Cadence:
-    """Carry a proven interval over to the cadence that a stage reports with the next message."""
+    """Carry a proven interval over to the cadence that a stage reports with the next message.
+
+    A device has proven 60 s, and then reports every ten minutes. It keeps 60 s, and is overdue each time, for three
+    such gaps. The fourth drops the interval.
+    """
     proven_s = previous.interval_s if previous.score >= SCORE_MAX else previous.proven_s
     if not proven_s or cadence.score >= SCORE_MAX:
         return cadence
@@ -76,7 +84,11 @@ def first_estimate_s(cadence: Cadence) -> float:
 
 
 def provisional_interval_s(cadence: Cadence, peer_intervals_s: Iterable[float]) -> float:
-    """The interval of a few even gaps, or of a single gap that matches the learned interval of a peer. Otherwise 0."""
+    """The interval of a few even gaps, or of a single gap that matches the learned interval of a peer. Otherwise 0.
+
+    A new sensor sends two messages 58 s apart, and dies. If a peer reports every 60 s, the sensor gets the interval 58
+    s. Without a peer, it would have needed three even gaps.
+    """
     interval_s = first_estimate_s(cadence)
     is_even = cadence.score >= PROVISIONAL_SCORE and interval_s > JITTER_S  # the gaps of any burst look even
     matches_peer = any(abs(interval_s - peer_s) <= TOLERANCE * peer_s for peer_s in peer_intervals_s)

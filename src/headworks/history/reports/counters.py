@@ -192,16 +192,23 @@ class Counter(Generic[Owner]):
         self._record(before, reading, increase, guess, owner)
 
     def _is_spike(self, before: Reading, reading: Reading, following: _Following) -> bool:
-        """A counter that resets may well read 3, 500, 4. Its spikes are leaps from which it returns."""
+        """Whether a single reading lies above a series that continues without it, as in 5000, 99999, 5001.
+
+        A counter that resets may well read 3, 500, 4. Its spikes are leaps from which it returns.
+        """
         if self._measure.resets or not isinstance(following, Reading):
             return False
         is_brief = following.time_ms - reading.time_ms <= EXCURSION_MS_MAX
         return is_brief and reading.value > following.value >= before.value > 0
 
     def _returns(self, before: Reading, reading: Reading, factor: float) -> Iterator[int]:
-        """The excursions from which a reading returns abruptly, oldest first.
+        """The excursions that a reading cancels by returning abruptly to their level, oldest first.
 
-        A scale adds a batch in one step. So after a declared fall, the step must exceed all others by `factor`.
+        In 5010, 0, 1, 2, 5020, the fall to 0 looks like a reset. Then one step undoes most of it and reaches the old
+        level, so the low readings were a glitch, and the increase is 10.
+
+        If resets are declared, such a step may be real: a scale that reads 0, 500, 0, 500 has weighed two batches. It
+        then counts as a return only if it is over `factor` times the largest earlier step, and follows no outage.
         """
         change = reading.value - before.value
         for number, excursion in enumerate(self._excursions):
@@ -219,7 +226,11 @@ class Counter(Generic[Owner]):
                 yield number
 
     def _may_end_leap(self, leap: _Excursion[Owner], before: Reading, reading: Reading) -> bool:
-        """Whether a fall leads back near the level before a leap, and is no ordinary reset or rollover."""
+        """Whether a fall leads back near the level before a leap, and is no ordinary reset or rollover.
+
+        With resets declared, the last of 50005, 65535, 50015 ends the leap: as a reset, it would mean a rise of 50015
+        in one step. A last reading of 5 would be an ordinary reset.
+        """
         level = leap.before.value
         is_near = level > 0 and reading.value - level < leap.size / 2
         explanations = [self._wrapped(before, reading), reading.value if self._measure.resets else None]
@@ -258,7 +269,11 @@ class Counter(Generic[Owner]):
         return is_plausible(increase, seconds_between(before, reading), self._measure.max_rate)
 
     def _wrapped(self, before: Reading, reading: Reading) -> float | None:
-        """The increase if a fall can be a rollover. A larger one is more likely a reset, unless `max_rate` is set."""
+        """The increase if a fall can be a rollover. A larger one is more likely a reset, unless `max_rate` is set.
+
+        With a rollover of 65536, the fall from 65530 to 4 is an increase of 10. That from 40000 to 4 would be one of
+        25540, which is over a tenth of the range.
+        """
         if (rollover := self._measure.rollover) is None or reading.value >= before.value:
             return None
         increase = reading.value - before.value + rollover

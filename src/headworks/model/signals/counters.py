@@ -162,7 +162,11 @@ def is_plausible(increase: float, elapsed_s: float, max_rate: float | None) -> b
 def _recovered_increase(
     state: CounterState, before_reset: Reading, reading: Reading, limits: CounterLimits
 ) -> float | None:
-    """The uncounted increase if a counter leaps back to its old level, as when a restarted device reloads its total."""
+    """The uncounted increase if a counter leaps back to its old level, as when a restarted device reloads its total.
+
+    In 5000, 5001, 0, 1, 5004, the counter has really risen by 3 since 5001. The 1 after the apparent reset is already
+    counted, so 2 remain.
+    """
     accepted = state.accepted
     if reading.value <= accepted.value or (increase := _increase(before_reset, reading, limits)) is None:
         return None
@@ -181,7 +185,12 @@ def _exceeds_pace(state: CounterState, reading: Reading) -> bool:
 
 
 def _guess_of_rise(state: CounterState, reading: Reading, limits: CounterLimits) -> Guess | None:
-    """The guess behind a reading that continues the series."""
+    """The guess that accepting a reading implies, or None if the step is ordinary.
+
+    In 5000, 0, 5001, the 0 is a suspect that 5001 discards, so the guess is ZERO. In 5000, 5600, 5601, the suspect was
+    only too fast for `max_rate`, and the values never fell, so nothing is guessed. With a rollover of 65536, the fall
+    from 65530 to 4 is a ROLLOVER, unless `max_rate` confirms it.
+    """
     accepted, suspect = state.accepted, state.suspect
     if suspect is not None:
         any_rate = CounterLimits(rollover=limits.rollover)
@@ -203,7 +212,11 @@ def _accept(state: CounterState, since: Reading, reading: Reading, increase: flo
 
 
 def _is_leap(state: CounterState, reading: Reading, increase: float, limits: CounterLimits) -> bool:
-    """Whether an increase is far beyond the counter's pace both before and after it, as after a change of scale."""
+    """Whether an increase is far beyond the counter's pace both before and after it, as after a change of scale.
+
+    A meter that gains 10 an hour reads 5020, 50300, 50400. The rise to 50300 is over 100 times both the earlier pace
+    and the later one, so it is a leap. If 95000 followed instead of 50400, a machine would have started.
+    """
     has_pace = state.peak_rate > 0 or reading.value < state.accepted.value  # a reset is judged after the next rise
     is_established = has_pace and LEAP_FACTOR * state.peak_increase < state.accepted.value
     if limits.max_rate is not None or not is_established:

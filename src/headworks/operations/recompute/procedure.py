@@ -132,7 +132,12 @@ class _Run:
         files.replace(self._superseded_file, msgspec.json.encode(self._superseded), durable=True)
 
     def _note_archived(self, outcome: Outcome) -> None:
-        """A later recompute may start at a topic whose archive has all the new results."""
+        """Mark each intermediate topic whose archive now has the new results for all of its outdated range.
+
+        Take the chain raw -> clean -> hourly. A recompute of March from `raw` cannot rewrite the topic `clean`, so a
+        later recompute that starts there would bring the old results back. If this run has also replaced March in the
+        archive of `clean`, that archive is a safe input. It is not if an earlier run has left February outdated.
+        """
         replaced = {(item.stage, item.target) for item in outcome.replacements}
         for job in self.plan.jobs[1:]:
             topic = job.spec.source

@@ -94,6 +94,15 @@ class Measurements:
         are_known = verdict.violates or any(item.comparison.sql in causes for item in when)  # unless `when` was edited
 
         def is_cause(item: Measurement) -> bool:
+            """Whether a comparison counts as true, even if this record cannot decide it.
+
+            Under `celsius > high or rpm < 100`, a hot oven has raised the alarm. A record with only `rpm` leaves the
+            first comparison undecided, so it stays a cause, and the alarm stays open. In a record with only a normal
+            `celsius`, the undecided `rpm < 100` was never a cause, so the alarm ends.
+
+            If an edit has made the stored causes unknown, an undecided comparison counts unless another has judged its
+            reading.
+            """
             if item.result is not None:
                 return item.result
             if verdict.violates and item.value is not None:  # it has lost its limit, and must not hide the true one

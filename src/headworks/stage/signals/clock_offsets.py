@@ -71,6 +71,12 @@ class ClockOffsets:
         return device_ms != clock.latest_ms and change_ms > (self._behind_ms_max if clock.problem else JITTER_MS)
 
     def _problem(self, clock: _WrongClock, arrival_ms: int) -> str:
+        """The warning about a clock, or "" while a delay could explain its offset.
+
+        Suppose that readings may take any time to arrive. One stamped 11:50:00 arrives at 12:00:00. If one stamped
+        11:50:15 arrives 15 s later, the clock is 10 min behind. If that one is stamped 11:55:00, a backlog is catching
+        up, and the measurement begins again. If 11:50:00 arrives three times within those 15 s, the clock has stopped.
+        """
         behind_ms = clock.arrival_ms - clock.device_ms
         offset = span(round(abs(behind_ms) / 1000, -1))
         has_lasted = arrival_ms - clock.arrival_ms >= CONFIRMED_AFTER_MS

@@ -31,6 +31,9 @@ class KeyOrder:
         """The order time of the next record, which may have taken `delay_s` to arrive.
 
         Old timestamps that ascend may be a backlog, and keep their intervals.
+
+        A record stamped 11:00 that arrives at 12:00 keeps 11:00 if its predecessor has 10:59. If that has 11:59, the
+        clock was set back, so records are ordered by arrival until their timestamps are current again.
         """
         if -SKEW_MS_MAX <= arrival_ms - time_ms <= SKEW_MS_MAX + 1000 * delay_s:
             self.uses_arrival = False

@@ -101,7 +101,12 @@ def _next(pace: Pace, first_s: int, second_s: int, *, is_fresh: bool) -> tuple[i
 
 
 def _has_turned(pace: Pace, first_s: int, shift_s: int) -> bool:
-    """The local time falls by the shift less one step. So hourly rows merely have the same time twice as often."""
+    """Whether a row belongs to the second pass of the repeated hour.
+
+    The local time falls by the shift less one step. So in 02:30, 02:45, 02:00, the last row begins the second pass,
+    whereas 02:44, 02:45, 02:40 are merely out of order. Hourly rows do not fall at all: in 01:00, 02:00, 02:00, the
+    sign is that a time has more rows than the one before it.
+    """
     fall_s, step_s = pace.time_s - first_s, 60 * pace.step_minutes
     if pace.current == Pass.SECOND:
         return 0 < fall_s < 2 * shift_s

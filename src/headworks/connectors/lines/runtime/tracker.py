@@ -153,7 +153,12 @@ class Tracker:
         return located
 
     def _may_have_become(self, entry: FileEntry, file: LogFile) -> bool:
-        """Tuesday's file may begin with all the rows of Monday's, and get its inode once that is deleted."""
+        """Whether a file that has the bytes of an entry can be that file under a new name.
+
+        Without times in the rows, Tuesday's file may begin with all the rows of Monday's, and get its inode once that
+        is deleted. So `tank.csv` can become `tank.csv.1`, which has its stem. `monday.csv` can become `tuesday.csv`
+        only if the time of modification is unchanged, or a new `monday.csv` has appeared, as after a rotation.
+        """
         stem = _SUFFIXES.sub("", entry.name_end.decode(errors="ignore"))
         has_stem = bool(re.search(re.escape(stem) + "(?![0-9A-Za-z])", file.name))
         names = {_name_digest(file), short_digest(os.fsencode(base_name(file.name)))}
@@ -196,7 +201,11 @@ class Tracker:
     def _short_copies(
         self, missing: Sequence[FileEntry], listing: Sequence[LogFile]
     ) -> list[tuple[LogFile, FileEntry]]:
-        """Rows that were written between a copy and the truncation may have been read, but are not in the copy."""
+        """The copies that logrotate's `copytruncate` has made before the last rows that were read.
+
+        `tank.csv` is copied with 100 rows, gets a 101st, which is read, and is truncated. The copy is too short for the
+        entry's mark, but has its first row. It counts as fully read, or its 100 rows would be stored twice.
+        """
         copies = []
         for entry in missing:
             if not entry.first.offset or not _is_truncated(entry, listing):
@@ -265,7 +274,12 @@ class Tracker:
             )
 
     def _may_differ(self, entry: FileEntry, successor: LogFile) -> bool:
-        """Whether a vanished file may have had further rows, or its successor may begin alike by coincidence."""
+        """Whether a vanished file may have had further rows, or its successor may begin alike by coincidence.
+
+        Each run of a tester writes `result.csv` anew, beginning with the row `OK`. A new file that reads `OK`, `FAIL`
+        looks like the old one with one more row, so its first row is skipped. Rows with their own time, or a whole mark
+        of equal bytes, rule out such a coincidence, but not rows that the old file got during an outage.
+        """
         if not entry.read.offset or State.GONE in entry.state:
             return False
         has_grown = successor.size > entry.read.offset
@@ -323,6 +337,9 @@ class Tracker:
 
     def may_be_copy(self, number: int, now_s: float) -> bool:
         """Whether a new file has to wait, because it repeats another that may be about to be truncated.
+
+        logrotate copies `tank.csv` to `tank.csv.1`, and truncates it a moment later. In between, the copy looks like a
+        new file, whose rows would be stored twice. After `COPY_S` without a change, it counts as one.
 
         Raises Replaced or OSError.
         """

@@ -57,7 +57,12 @@ class Twins:
         return (self._have_time or not other.is_selected) and self._key_of(file.name) == self._key_of(other.name)
 
     def _compared(self, file: LogFile, entry: FileEntry, other: LogFile, twin: FileEntry) -> tuple[FileEntry, str]:
-        """The entry after the rows that count as those of its twin, and the text of an incident if that is in doubt."""
+        """The entry after the rows that count as those of its twin, and the text of an incident if that is in doubt.
+
+        `tank.csv.old` is a backup of the first 100 rows of `tank.csv`. If rows have a time, they are skipped silently;
+        otherwise they are skipped with an incident. A new `tank.csv` that shares only the line `started` with
+        `tank.csv.1` is read from its start.
+        """
         skipped = _after_shared_rows(file, entry, other, twin)
         if skipped is None:
             return entry, ""

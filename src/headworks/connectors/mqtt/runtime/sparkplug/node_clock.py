@@ -28,7 +28,11 @@ class NodeClock:
     _behind_ms: float = 0.0
 
     def observe(self, payload_ms: int | None, arrival_ms: int, *, is_birth: bool = False) -> None:
-        """Note a message. If its timestamp has not advanced, it counts as sent at its arrival."""
+        """Note a message. If its timestamp has not advanced, it counts as sent at its arrival.
+
+        A birth stamped 11:59:40 arrives at 12:00:00, so the node is 20 s slow. A message stamped 11:59:50 that arrives
+        at 12:00:40 was held up, and was sent at 12:00:10. If it arrives at 12:05:00, the clock has been set back.
+        """
         if not payload_ms:
             self.sent_ms = arrival_ms
             return
