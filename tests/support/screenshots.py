@@ -5,15 +5,22 @@ Runs the plant of `tests/support/waterworks.py` for about a minute. Needs Chromi
 
 from __future__ import annotations
 
+import json
+import shutil
+import time
 from base64 import b64encode
 from pathlib import Path
 
 from playwright.sync_api import Page
 
 from headworks.client import Client
+from support import station
 from support.bakery import bakery
 from support.browser import chromium, new_tab
+from support.cli import site
 from support.line_stop import FAILED_AT, HOUR_S, line_stop
+from support.ports import free_port
+from support.waiting import wait_for
 from support.waterworks import Waterworks, pump_readings, waterworks
 
 IMAGES = Path(__file__).resolve().parents[2] / "docs/images"
@@ -81,6 +88,29 @@ def trends_image() -> bytes:
         return page.screenshot()
 
 
+def station_image() -> bytes:
+    """The README's picture: the downpour of `examples/station`."""
+    with site() as here, chromium() as browser:
+        shutil.copytree(station.FOLDER, here.folder, dirs_exist_ok=True)
+        file = here.folder / "platform.yaml"
+        file.write_text(file.read_text().replace("plc_port: 15502", f"plc_port: {free_port()}"))
+        here.hw("up", str(here.folder), "--wait").good()
+        wait_for(lambda: json.loads(here.hw("topic", "history", "readings", "--json").out)["changes"], "the history")
+        access = Client(here.home).call("POST", "/v1/console/access", {"role": "operator", "name": "anna"})
+        tab = new_tab(browser, f"{access['url']}#/login/{access['secret']}")
+        tab.page.set_viewport_size({"width": 1520, "height": 830})
+        signals = ",".join(f"readings:pump-3:{field}" for field in ("level", "flow", "running"))
+        now = int(time.time())
+        pump = {"topic": "readings", "key": "pump-3"}
+        note = {"since": now - 15 * HOUR_S, "devices": [pump], "text": "Downpour"}
+        tab.page.evaluate("note => fetch('api/v1/notes', {method: 'POST', body: JSON.stringify(note)})", note)
+        tab.open(f"trends?signals={signals}&from={now - 20 * HOUR_S}&until={now - 8 * HOUR_S}")
+        tab.page.locator(".note-mark").wait_for(state="attached")
+        tab.page.wait_for_timeout(SETTLE_MS)
+        tab.page.locator("#host").evaluate("host => host.replaceChildren()")
+        return tab.page.screenshot()
+
+
 def main() -> None:
     """Start the plant, capture its pages, and stop it."""
     with waterworks() as plant, chromium() as browser:
@@ -91,7 +121,7 @@ def main() -> None:
         phones = [capture(plant, page, route, selector, (390, 844)) for route, selector in PHONE_PAGES.items()]
         images["console"] = capture(plant, page, "overview", ".spark", (1360, 660))
         images["console-phone"] = side_by_side(page, phones)
-    images |= bakery_images() | {"console-trends": trends_image()}
+    images |= bakery_images() | {"console-trends": trends_image(), "station-trend": station_image()}
     for name, png in images.items():
         (IMAGES / f"{name}.png").write_bytes(png)
         print(f"Wrote docs/images/{name}.png")
