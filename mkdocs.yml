@@ -57,7 +57,6 @@ nav:
       - devices/files.md
       - devices/csv.md
       - devices/live-sources.md
-      - devices/signals.md
       - devices/states.md
       - devices/labels.md
       - devices/alert-rules.md
@@ -152,6 +151,8 @@ nav:
   - Reference:
       - reference/configuration.md
       - reference/file-versions.md
+      - reference/signals.md
+      - reference/rules.md
       - reference/command-line.md
       - reference/exit-codes.md
       - reference/api.md
