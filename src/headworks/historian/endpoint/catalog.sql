@@ -29,6 +29,7 @@ create macro "current_user"() as current_setting('session_authorization');
 create macro "user"() as current_setting('session_authorization');
 create macro pg_get_userbyid(id) as 'headworks';
 create macro pg_backend_pid() as 0;
+create macro pg_advisory_unlock_all() as null::text;
 create macro pg_is_in_recovery() as false;
 create macro pg_encoding_to_char(id) as 'UTF8';
 create macro pg_table_is_visible(id) as
@@ -81,7 +82,7 @@ create view client.pg_attribute as select table_oid as attrelid, column_name as 
   type_oid as atttypid, size as attlen, -1 as atttypmod, 0 as attndims, 0 as attcollation, -1 as attstattarget,
   false as attnotnull, false as atthasdef, false as attisdropped,
   '' as attidentity, '' as attgenerated, 'p' as attstorage, '' as attcompression, null::text[] as attacl
-  from client.listed_columns join client.listed_types on oid = type_oid;
+  from client.listed_columns join client.listed_types on oid = type_oid order by table_oid, number;
 
 -- ADBC and Npgsql recognize a type by the name of its receive function.
 create view client.pg_type as select oid, name as typname, 11 as typnamespace, 10 as typowner, size as typlen,
@@ -107,7 +108,8 @@ create view client.information_columns as select current_database() as table_cat
   listed_table as table_name, column_name, number::int as ordinal_position, null::text as column_default, 'YES' as is_nullable,
   sql_name as data_type, null::int as character_maximum_length, null::int as numeric_precision,
   null::int as numeric_scale, null::int as datetime_precision, 'pg_catalog' as udt_schema, name as udt_name
-  from client.listed_columns join client.listed_types on oid = type_oid join client.listed_tables on listed_oid = table_oid;
+  from client.listed_columns join client.listed_types on oid = type_oid join client.listed_tables on listed_oid = table_oid
+  order by table_oid, number;
 
 -- Tables without rows
 

@@ -17,7 +17,7 @@ from headworks.historian.queries.engine import CLIENT_SCHEMA, table_references
 from headworks.historian.queries.macros import replace, string, string_of
 from headworks.historian.queries.scan import expressions, nodes
 
-# Others read files, change DuckDB's state, or reveal its paths and settings.
+# Most others read files or change DuckDB's state.
 _TABLE_FUNCTIONS = {"resample", "unnest", "range", "generate_series", "json_each", "json_tree", "pg_timezone_names"}
 _TEXT_TYPES = {"name", "regtype", "regnamespace", "regproc"}
 _FUNCTION_COLUMNS = ("typreceive", "typsend")  # names here, which ADBC compares with the OID 0

@@ -22,6 +22,7 @@ import msgspec
 from headworks.errors import Error, Refused, Unavailable, from_dict
 from headworks.historian.endpoint.protocol import HEADER, message
 from headworks.historian.endpoint.values import Constant
+from headworks.home import Layout
 
 WORKERS = 2
 IDLE_S = 120.0
@@ -157,8 +158,8 @@ class Pool:
         except BaseException as error:
             worker.kill()
             if isinstance(error, asyncio.IncompleteReadError):
-                text = "cannot run the query: its process ended, probably because it needed too much memory"
-                raise Error(text, hint="narrow the time range", sqlstate="53200") from None
+                text = "cannot run the query: its process ended unexpectedly"
+                raise Error(text, hint=f"it may have run out of memory; see {Layout.SQL_LOG} in the home") from None
             raise
         if outcome.is_last:
             worker.kill()

@@ -42,6 +42,7 @@ _ACCEPTED = {
     "datestyle": r"iso\b.*",
     "intervalstyle": "postgres",
     "standard_conforming_strings": "on|true",
+    "authorization": "",  # connection pools reset it
 }
 _WITHOUT_EFFECT = re.compile(
     r"extra_float_digits|client_min_messages|bytea_output|jit|geqo|lc_\w+|\w*transaction\w*|lock_timeout"
@@ -50,18 +51,12 @@ _REPORTED = (
     *("server_version", "server_encoding", "client_encoding", "DateStyle", "IntervalStyle", "TimeZone"),
     *("integer_datetimes", "standard_conforming_strings", "is_superuser", "application_name"),
 )
+_NOT_SETTINGS = ("user", "database", "options", "client_encoding")  # at startup, clients adopt the reported encoding
 _PHRASES = {"time zone": "timezone", "transaction isolation level": "transaction_isolation", "names": "client_encoding"}
 _TRANSACTION_TAGS = {"begin": "BEGIN", "start": "BEGIN", "commit": "COMMIT", "end": "COMMIT", "abort": "ROLLBACK"}
 _COMMANDS = {
-    *_TRANSACTION_TAGS,
-    "rollback",
-    "savepoint",
-    "release",
-    "set",
-    "reset",
-    "discard",
-    "deallocate",
-    "unlisten",
+    *(*_TRANSACTION_TAGS, "rollback", "savepoint", "release"),
+    *("set", "reset", "discard", "deallocate", "close", "unlisten"),
 }
 _TIMEOUT_UNITS_S = {"": 0.001, "ms": 0.001, "s": 1, "min": 60, "h": 3600}
 _TOKEN = re.compile(
@@ -135,7 +130,7 @@ class Session:
         self._reported = dict[str, str]()
         options = re.findall(r"(?:-c ?|--)([\w.]+)=((?:\\.|\S)*)", startup.get("options", ""))
         for name, value in (*startup.items(), *options):
-            if name not in ("user", "database", "options") and not name.startswith("_pq_."):
+            if name not in _NOT_SETTINGS and not name.startswith("_pq_."):
                 self._set(name.lower(), value.replace("\\", ""))
         self._initial = dict(self.settings)
 
