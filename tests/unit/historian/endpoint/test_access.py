@@ -15,6 +15,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from headworks import roles
 from headworks.errors import Denied
 from headworks.historian.endpoint import access, server
 from headworks.historian.endpoint.pool import Pool
@@ -23,6 +24,7 @@ from headworks.model.specs import SqlSpec
 from support.certificates import self_signed
 from support.cli import Site, site
 from support.sql_endpoint import add_token
+from support.waiting import TIMEOUT_S
 
 
 @pytest.fixture(scope="module")
@@ -103,11 +105,23 @@ def test_revocation_ends_a_connection_or_else_its_next_query(
             await asyncio.sleep(0.1)
             await connection.execute("show timezone")
             here.hw("access", "rm", "bob").good()
+            if check_s > 1:
+                with pytest.raises(psycopg.errors.InsufficientPrivilege, match="revoked"):
+                    await connection.execute("select 1")
+                return
             with pytest.raises(psycopg.Error, match=r"revoked|closed"):
-                while True:
-                    await connection.execute("show timezone" if check_s < 1 else "select 1")
+                async with asyncio.timeout(TIMEOUT_S):
+                    while True:
+                        await connection.execute("show timezone")
 
     asyncio.run(check())
+
+
+def test_the_role_of_a_newer_version_reads_nothing(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    token = add_token(here, "newer")
+    monkeypatch.delitem(roles.INCLUDED_ROLES, "viewer")
+    with pytest.raises(Denied):
+        asyncio.run(access.log_in(here.home, token))
 
 
 def test_a_login_expires(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
