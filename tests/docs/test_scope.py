@@ -41,34 +41,38 @@ def test_user_and_contributor_pages_are_separate() -> None:
     assert linked == ["contributors/index.md"]
 
 
-def rows(page: str) -> dict[str, list[str]]:
-    """Return the table rows of a page, keyed by their first cell."""
-    lines = [line for line in (ROOT / page).read_text().splitlines() if line.startswith("|")]
-    cells = [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
-    return {first: others for first, *others in cells}
+def measured(*first_cells: str) -> list[str]:
+    """The remaining cells of the first row in the benchmarks that begins with these, without their ranges."""
+    start = f"| {' | '.join(first_cells)} |"
+    row = next(line for line in (ROOT / "docs/benchmarks.md").read_text().splitlines() if line.startswith(start))
+    return [cell.partition(" (")[0].strip() for cell in row.removeprefix(start).rstrip("|").split("|")]
+
+
+def headline_figures() -> list[tuple[str, str]]:
+    """The figure of Headworks and that of its peer, for each row of the README's table."""
+    cpu, memory = measured("CPU, % of a core"), measured("PSS in the second half, MB")
+    alarm, modbus = measured("reading to alarm, median, s"), measured("Modbus")
+    stored, decimals = measured("365", "bytes per reading"), measured("365", "with `numbers=decimal`")
+    trend, report = measured("365", "whole UTC days"), measured("31 days of 200 meters")
+    load, writes = measured("load 12,960,000 rows"), measured("write, 1 KB, both sync")
+    disk, loop_disk = measured("plant", "Headworks"), measured("plant", "plain loop")
+    flash = measured("plant", "Headworks, `commit_interval: 10s`")
+    restart = measured("restart after SIGKILL, p50")
+    return [
+        (f"{cpu[0]} % of a core, {memory[0]} MB", f"a plain Python loop: {cpu[1]} %, {memory[1]} MB"),
+        (f"{alarm[0]} s", f"the loop: {alarm[1]} s"),
+        (f"{disk[4]} GB; {flash[4]} with `commit_interval: 10s`", f"the loop: {loop_disk[4]} GB"),
+        (f"{modbus[1]} µs", f"Telegraf: {modbus[2]} µs"),
+        (f"{stored[1]} bytes; {decimals[1]} with `numbers=decimal`", f"VictoriaMetrics: {stored[3]} bytes"),
+        (trend[0], f"VictoriaMetrics: {trend[1]}"),
+        (report[0], f"pandas: {report[4]}"),
+        (load[0], f"DuckDB: {load[1]}"),
+        (f"{writes[2]} MB/s", f"Apache Kafka: {writes[3]} MB/s"),
+        (restart[1], f"runit: {restart[5]}"),
+    ]
 
 
 def test_readme_figures_match_the_benchmarks() -> None:
-    readme, measured = rows("README.md"), rows("docs/benchmarks.md")
-
-    def figure(row: str, column: int = 1) -> float:
-        return float(measured[row][column].split()[0])
-
-    assert readme["Restart of a killed process among 1,000, median"] == [
-        f"{figure('restart after SIGKILL, p50'):.0f} ms"
-    ]
-    assert readme["Memory of a platform with a broker and 20 idle stages"] == [f"{figure('20 idle stages', 2):.0f} MB"]
-    plant = re.findall(r"^\| plant \| Headworks.* \| (\S+) \|[^|]*\|$", (ROOT / "docs/benchmarks.md").read_text(), re.M)
-    assert re.findall(r"\d+\.\d", readme["Disk writes for 200 sensors at 1 Hz"][0]) == plant
-    factory = f"{figure('CPU, % of a core', 0):.0f} % of a core, {figure('PSS in the second half, MB', 0):.0f} MB"
-    assert [factory] in readme.values()
-    latency_ratio = figure("end-to-end latency, only Headworks syncs")
-    assert readme["Latency of a single record"][0].split()[0] == f"{1 / latency_ratio:.1f}"
-    failed = rows("benchmarks/results.md")["graceful shutdown: failed requests"][0]
-    assert readme["Failed requests in rolling updates, with 8 HTTP clients"] == [f"{failed}, with graceful shutdown"]
-    for headline, row in {
-        "Synced writes, 1 KB records": "write, 1 KB, both sync",
-        "Unsynced writes, 1 KB records": "write, 1 KB",
-        "Reads, when the broker is the bottleneck": "read without decoding",
-    }.items():
-        assert readme[headline][0].split()[0] == f"{figure(row):.1f}"
+    section = (ROOT / "README.md").read_text().partition("## Performance")[2].partition("\n## ")[0]
+    _, *rows = re.findall(r"^\| .+ \| (.+) \| (.+) \|$", section, re.MULTILINE)
+    assert rows == headline_figures()
