@@ -128,6 +128,12 @@ def test_a_band_follows_the_clock_change(tmp_path, day, night_h):
     assert constant_load_by(tmp_path, text, day, f"{day} 12:00", "band", "kwh") == [("night", night_h), ("day", 16)]
 
 
+@pytest.mark.parametrize("bands", ['{low: "02:30", high: "07:30"}', '{low: {start: "02:30", stop: "07:30"}}'])
+def test_a_band_that_begins_in_the_skipped_hour_begins_when_the_clock_jumps(tmp_path, bands):
+    text = report_text(f"by: band, bands: {bands}")
+    assert dict(constant_load_by(tmp_path, text, "2026-03-29", "2026-03-30", "band", "kwh"))["low"] == 4.5
+
+
 def test_the_first_window_applies_and_plain_entries_fill_the_rest(tmp_path):
     bands = (
         '{day: "07:00", night: "23:00", sale: {days: Fr-Sa, start: "22:00", stop: "01:30"}, weekend: {days: [Sa, Su]}}'

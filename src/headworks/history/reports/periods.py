@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from copy import copy
 from datetime import date, datetime, time, timedelta, tzinfo
 from itertools import pairwise
@@ -56,17 +56,20 @@ class Calendar(NamedTuple):
 
     def shift_names(self, span: range) -> dict[int, str]:
         """The shifts around a span, by their start."""
-        return self.timetable(self.shifts, span)
+        return self.timetable(self.shifts, span, self.instant)
 
-    def timetable(self, entries: Sequence[ShiftSpec], span: range) -> dict[int, str]:
-        """The names of the shifts or bands around a span, by each time at which one begins or resumes."""
-        days = list(self._days(span, 3)) if entries else []
-        daily = {
-            self.instant(day, item.minute): item.name for day in days for item in entries if not item.length_minutes
-        }
+    def timetable(
+        self, entries: Sequence[ShiftSpec], span: range, plain_start: Callable[[date, int], int] | None = None
+    ) -> dict[int, str]:
+        """The names of the shifts or bands around a span, by each time at which one begins or resumes.
+
+        `plain_start` converts the times of the entries that are no windows. Shifts begin like the periods of a day.
+        """
+        days, start_of = list(self._days(span, 3)) if entries else [], plain_start or self._reached
+        daily = {start_of(day, item.minute): item.name for day in days for item in entries if not item.length_minutes}
         layers = [(start_ms, end_ms, daily[start_ms]) for start_ms, end_ms in pairwise(sorted(daily))]
         layers += [
-            (self.instant(day, item.minute), self.instant(day, item.minute + item.length_minutes), item.name)
+            (self._reached(day, item.minute), self._reached(day, item.minute + item.length_minutes), item.name)
             for item in reversed(entries)
             for day in days
             if item.length_minutes and day in item.days
@@ -81,6 +84,13 @@ class Calendar(NamedTuple):
         """A repeated time means its first occurrence, and a skipped one is postponed by the length of the gap."""
         moment = datetime.combine(day, time(), self.zone) + timedelta(minutes=minute)
         return round(moment.timestamp() * 1000)
+
+    def _reached(self, day: date, minute: int) -> int:
+        """When the clock first shows this time or a later one. A skipped 02:30 is reached at 03:00."""
+        wall, time_ms = datetime.combine(day, time()) + timedelta(minutes=minute), self.instant(day, minute)
+        while self.local(time_ms - MINUTE_MS).replace(tzinfo=None) >= wall:
+            time_ms -= MINUTE_MS
+        return time_ms
 
     def local(self, time_ms: int) -> datetime:
         """An instant in the zone."""

@@ -5,7 +5,7 @@ it is listed, and otherwise from the period of its first reading until `MEMORY_M
 A retained message has no value, but makes its key expected for as long.
 
 Most runs are *ordinary*: good, on time, and in the slot of the previous reading or the next one. `_add_ordinary` books
-these without the decisions of the general path, and with the same result (`test_report_fast_path.py`).
+these without the decisions of the general path, and with the same result.
 """
 
 from __future__ import annotations
