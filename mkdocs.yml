@@ -151,6 +151,10 @@ nav:
   - Reference:
       - reference/configuration.md
       - reference/file-versions.md
+      - reference/fields.md
+      - reference/list-columns.md
+      - reference/connectors.md
+      - reference/archives.md
       - reference/signals.md
       - reference/rules.md
       - reference/command-line.md
