@@ -227,6 +227,9 @@ def _included_files(node: MappingNode, file: str, visit: _Visit) -> Iterator[tup
     for item in items:
         if not isinstance(item, ScalarNode) or item.value is None:
             continue
+        if "\0" in item.text:
+            visit.report.add(item.location, "a file name cannot contain a NUL character", "remove it")
+            continue
         directory = os.path.dirname(file)
         if not has_magic(item.text) or os.path.lexists(os.path.join(directory, item.text)):
             yield item, item.text
