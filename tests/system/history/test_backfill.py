@@ -54,7 +54,7 @@ def test_outages_and_crashes_are_filled(tmp_path):
         call(relay.cut)
         cut_at = time.time()
         wait_for(lambda: time.time() > cut_at + 13, "the session to be given up")
-        call(relay.mend)
+        call(relay.restore)
         catch_up()
         power_off(here)
         here.hw("up", "-d", "--wait").good()

@@ -116,6 +116,7 @@ def test_csv_is_safe_for_spreadsheets(here: Site) -> None:
     ("arguments", "expected"),
     [
         (["from missing"], "archive, empty"),
+        (["select level from empty"], "empty has no records"),
         (["from plant.odd"], "quote"),
         (["select 1; select 2"], "single SELECT"),
         (["create table t (n int)"], "single SELECT"),

@@ -164,7 +164,8 @@ def _session(
             message = f"cannot run the query: it needs more than {memory} of memory"
             raise Error(message, hint=hint, code="out_of_memory") from error
         cause, _, detail = str(error).partition("\n")
-        raise Refused(f"cannot run the query: {cause}", hint=detail.strip()) from error
+        hints = catalog.hints[:1] if isinstance(error, duckdb.BinderException) else []
+        raise Refused(f"cannot run the query: {cause}", hint="\n".join([*hints, detail.strip()])) from error
 
 
 def _result(

@@ -46,6 +46,7 @@ class TableCatalog:
     def __init__(self, client: Callable[[], Client], report: Reporter, scratch: Path, scan: Scan) -> None:
         self._client, self._report, self.scratch, self.scan = client, report, scratch, scan
         self.warnings: list[str] = []
+        self.hints: list[str] = []  # for the error about an unknown column
         self.mixed: set[str] = set()
         self.used: set[str] | None = None  # the names in the query, case-folded; None if it may use any column
         self.may_omit_columns = True
@@ -200,6 +201,8 @@ class TableCatalog:
             newest = newest_records(cluster, name, 1)
             topic.add_records([record for _, record in newest if record.timestamp_ms not in period])
         self.omitted |= topic.omitted
+        if not (archive or topic.columns):
+            self.hints.append(f"{name} has no records, so it has no fields; an archive has them as history.{name}")
         for column in topic.mixed:
             self.warn_mixed(name, column)
         for column, value in topic.placeholders.items():
