@@ -49,7 +49,7 @@ class Cables:
             if ends & self._unplugged:
                 relay.hold("requests", "answers")
             else:
-                relay.mend()
+                relay.restore()
 
     async def _carry(
         self, node: Site | None, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

@@ -3,7 +3,7 @@
     with kafka_line(address) as line:
         line.address                   where clients connect; the broker's answers name it instead of the broker
         line.cut_at_commit("answer")   the next transaction is committed, and nothing passes from then on
-        line.mend()
+        line.restore()
         line.fail(ListOffsets)         the next such request ends its connection
         line.fail(ListOffsets, 6)      … or its answer has this error code
         line.edits[ListOffsets] = f    every such response is replaced with f(response)
@@ -62,7 +62,7 @@ class KafkaLine:
         """Cut the link when a client ends the next non-empty transaction."""
         self._will_lose = loses
 
-    def mend(self) -> None:
+    def restore(self) -> None:
         """Restore the link. Clients must reconnect."""
         self.hang_up()
         self.is_cut = False

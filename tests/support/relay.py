@@ -19,7 +19,7 @@ class Relay:
         self._is_cut = False
         self._flows = {"requests": asyncio.Event(), "answers": asyncio.Event()}
         self._ends: set[asyncio.StreamWriter] = set()
-        self.mend()
+        self.restore()
 
     def cut(self) -> None:
         """Close current and future connections, discarding buffered data."""
@@ -32,7 +32,7 @@ class Relay:
         for direction in directions:
             self._flows[direction].clear()
 
-    def mend(self) -> None:
+    def restore(self) -> None:
         """Deliver the buffered data, and accept connections again."""
         self._is_cut = False
         for flow in self._flows.values():

@@ -89,7 +89,7 @@ class Servers:
                 step(line)
             await asyncio.sleep(seconds / len(steps))
         for line in lines:
-            line.mend()
+            line.restore()
 
     async def _cut(self, seconds: float) -> None:
         await self._disturb(seconds, Relay.cut)

@@ -4,7 +4,7 @@
         way.port                       where clients connect
         way.delay_s = 0.05             each way
         way.loses = Loss.ANSWER        the next `multi` is done, and the connection ends before the answer arrives
-        way.cut(); way.mend()          no connection at all
+        way.cut(); way.restore()          no connection at all
 
 It runs in the event loop of the test.
 """
@@ -46,7 +46,7 @@ class Line:
         for end in self._ends:
             end.close()
 
-    def mend(self) -> None:
+    def restore(self) -> None:
         """Let clients connect again."""
         self._is_cut = False
 

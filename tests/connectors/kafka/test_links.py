@@ -120,7 +120,7 @@ def test_a_link_recovers_from_a_72_hour_outage(forgets: bool, tmp_path: Path) ->
             wait_for(lambda: sum(bool(kafka.committed(group)) for group in groups) == 2 * (not forgets))
             assert seen["request"].count == PER_HOUR
             for line in lines.values():
-                line.mend()
+                line.restore()
             wait_for(lambda: all(item.count >= 74 * PER_HOUR for item in seen.values()), "all", timeout_s=5 * TIMEOUT_S)
             assert [stage.end() for stage in stages] == [0, 0]
     assert [item.faults(range(74 * PER_HOUR)) for item in seen.values()] == [{}, {}], stages[0].log()

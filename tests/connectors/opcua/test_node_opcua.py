@@ -135,7 +135,7 @@ def test_interruptions_lose_and_repeat_no_change(tmp_path: Path, read: Read, is_
             call(relay.cut)
             reader.observe(3)
             assert "cannot read" in reader.source.warning
-            call(relay.mend)
+            call(relay.restore)
             reader.until(lambda: not reader.source.warning)
             connections = relay.connections
             reader.observe(9)  # beyond a renewal of the channel

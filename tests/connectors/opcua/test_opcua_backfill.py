@@ -132,7 +132,7 @@ def test_a_lost_connection_is_filled(plant: Plant) -> None:
         stage.until(lambda: stage.source.status().outage)
         plant.set("a", *range(2, 40))
         plant.set("plain", 5, 6)
-        call(relay.mend)
+        call(relay.restore)
         stage.until(lambda: stage.source.connection.recovery == "history")
         plant.set("a", 40)
         stage.until(lambda: 40 in stage.values("a"))

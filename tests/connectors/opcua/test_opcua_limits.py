@@ -157,7 +157,7 @@ def test_a_session_is_resumed(plc: Plc, read: Read, monkeypatch: pytest.MonkeyPa
             reader.expect("count", value=1)
         call(relay.cut)
         reader.until(lambda: "cannot read" in reader.source.warning)
-        call(relay.mend)
+        call(relay.restore)
         reader.until(plc.is_acknowledged)
         plc.write(2)
         reader.expect("count", value=2)
@@ -177,7 +177,7 @@ def test_a_queue_of_one_bridges_no_interruption(plc: Plc, read: Read, monkeypatc
     with threaded_relay(plc.port) as (relay, call):
         reader = plc.subscribe(read, relay.port)
         call(relay.cut)
-        call(relay.mend)
+        call(relay.restore)
         reader.until(lambda: reader.values("count") == [0, None, 0])
         assert "a queue size of 1 instead of 1,000 for count" in reader.source.advice
 

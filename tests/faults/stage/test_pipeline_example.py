@@ -202,7 +202,7 @@ def test_both_targets_match_the_topic_after_faults() -> None:
             wait_for(lambda: "no valid response" in here.hw("logs", "boiler2").out)
             for link in relays:
                 loop.call_soon_threadsafe(link.cut)
-                loop.call_soon_threadsafe(link.mend)
+                loop.call_soon_threadsafe(link.restore)
             verify(here, env, set(acknowledged), "2")
             kill(here, *config["stages"])
             here.hw("restart", "hub").good()  # a killed Mosquitto loses the messages since its last save

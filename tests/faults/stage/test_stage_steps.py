@@ -141,7 +141,7 @@ def test_a_link_cut_during_a_commit_recovers_after_its_position_expired(
         stage._close()
         assert stage.progress.waiting.records == 2 * KEYS
         forget(central.address)
-        line.mend()
+        line.restore()
         catch_up(stage)
     assert not raw.faults(in_topic(central.address, raw.copy))
 
@@ -156,7 +156,7 @@ def test_a_link_that_starts_offline_delivers_records_since_its_start(
             (stage := process(spec))._open()
         stage._report(cut.value, 1)
         raw.write()
-        line.mend()
+        line.restore()
         catch_up(process(spec))
     assert not raw.faults(in_topic(central.address, raw.copy), first=KEYS)
 

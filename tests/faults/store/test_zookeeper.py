@@ -367,7 +367,7 @@ async def test_a_node_reloads_everything_after_a_long_disconnection(engines: Zoo
         for number in range(30):
             await near.put(f"/a/{number % 9}", b"%d" % number)
         await wait_for_async(lambda: log_is_short(engines), "the housekeeper")
-        way.mend()
+        way.restore()
         with pytest.raises(Compacted):
             await upto(changes, (await near.status()).rev)
         assert (await store.list("/")).entries == (await near.list("/")).entries
@@ -404,7 +404,7 @@ async def test_a_restored_snapshot_starts_a_new_history(
             following = await new.elect("work", await new.lease(60))
             assert following.guard() == leader.guard()
             await new.put("/a", b"new")
-            way.mend()
+            way.restore()
             with pytest.raises(HistoryLost):
                 await upto(changes, kept + 10)
             now = (await store.status()).token

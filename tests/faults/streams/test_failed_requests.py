@@ -110,7 +110,7 @@ def test_a_coordinator_is_found_after_the_caller_has_given_up(name, address, mon
         with monkeypatch.context() as patch, pytest.raises(Unavailable):
             patch.setattr(cluster_client, "REQUEST_TIMEOUT_S", 0.1)
             call(client)
-        line.mend()
+        line.restore()
         client.patience_s = 60.0
         assert call(client) == right
 
@@ -132,7 +132,7 @@ def test_an_abandoned_request_is_not_sent_later(address, monkeypatch) -> None:
             patch.setattr(cluster_client, "REQUEST_TIMEOUT_S", 0.1)
             patch.setattr(client, "_reach_coordinators", lambda _: None)  # as if the link failed right after it
             client.commit_offsets("late", {RAW: 1})
-        line.mend()
+        line.restore()
         client.patience_s = 60.0
         assert client.committed("late") == {}
 

@@ -149,7 +149,7 @@ def uplink_outage(world: World, random: Random, node: str) -> Iterator[str]:
     time.sleep(2)  # for the last bytes in transit
     world.advance(EDGE_TIMEOUT_S)
     yield f"^node:{EDGE} "
-    world.uplink.mend()
+    world.uplink.restore()
 
 
 FAULTS = {

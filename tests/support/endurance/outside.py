@@ -94,8 +94,8 @@ class Uplink:
         else:
             self._loop.call_soon_threadsafe(self._relay.cut)
 
-    def mend(self) -> None:
-        self._loop.call_soon_threadsafe(self._relay.mend)
+    def restore(self) -> None:
+        self._loop.call_soon_threadsafe(self._relay.restore)
 
     async def serve(self) -> None:
         server = await asyncio.start_server(self._relay.carry, "127.0.0.1", self.port)

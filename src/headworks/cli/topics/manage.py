@@ -1,4 +1,4 @@
-"""The `hw topic` commands `reset`, `forget`, `rm`, `empty` and `mend`. Called by `commands/topic.py`."""
+"""The `hw topic` commands `reset`, `forget`, `rm`, `empty` and `repair`. Called by `commands/topic.py`."""
 
 from __future__ import annotations
 
