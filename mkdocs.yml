@@ -154,6 +154,9 @@ nav:
       - reference/fields.md
       - reference/list-columns.md
       - reference/connectors.md
+      - reference/pipelines.md
+      - reference/deployments.md
+      - reference/databases.md
       - reference/archives.md
       - reference/signals.md
       - reference/rules.md
