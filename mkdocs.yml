@@ -153,6 +153,7 @@ nav:
       - reference/file-versions.md
       - reference/fields.md
       - reference/list-columns.md
+      - reference/test-files.md
       - reference/connectors.md
       - reference/pipelines.md
       - reference/deployments.md
@@ -161,8 +162,10 @@ nav:
       - reference/signals.md
       - reference/rules.md
       - reference/command-line.md
+      - reference/remote.md
       - reference/exit-codes.md
       - reference/api.md
+      - reference/unit-api.md
       - reference/conditions.md
       - reference/events.md
       - reference/metrics.md

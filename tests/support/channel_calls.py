@@ -1,4 +1,4 @@
-"""A unit, run by `answers.py`, that sends every request and message in docs/programs/unit-api.md.
+"""A unit, run by `answers.py`, that sends every request and message in docs/reference/unit-api.md.
 
 It prints each request and its response as a line of JSON. It imports nothing from Headworks, so it works unchanged with
 every version.

@@ -5,7 +5,7 @@ unavailable, drops the connection or does not recognise the run, it reconnects: 
 after a minute. Messages wait in the outbox meanwhile. Rejected messages count as lost, and each reason is logged once.
 Outbox overflows and messages still unsent at exit are logged too.
 
-Protocol: docs/programs/unit-api.md. Frames: `websocket.py`.
+Protocol: docs/reference/unit-api.md. Frames: `websocket.py`.
 """
 
 from __future__ import annotations

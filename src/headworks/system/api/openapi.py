@@ -81,7 +81,7 @@ def _parameter(name: str, location: str, kind: str) -> dict[str, Any]:
 
 
 def reference() -> str:
-    """Render the table of docs/reference/api.md. The unit API is described in docs/programs/unit-api.md."""
+    """Render the table of docs/reference/api.md. The unit API is described in docs/reference/unit-api.md."""
     rows = []
     for declared in endpoints():
         if not is_for_units(declared.path):
