@@ -15,6 +15,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
+from headworks.historian.endpoint import pool
 from support.certificates import self_signed
 from support.cli import site
 from support.ports import free_port
@@ -172,6 +173,15 @@ def test_cancellation_and_timeouts_kill_the_worker(served: Endpoint, connection:
     connection.execute("set statement_timeout = '200ms'")
     with pytest.raises(errors.QueryCanceled, match=r"within 0\.2 seconds"):
         connection.execute(ENDLESS)
+
+
+def test_the_query_of_a_client_that_has_left_is_ended(served: Endpoint) -> None:
+    process, leaving = psutil.Process(served.site.pid("sql")), served.connect()
+    assert column(leaving, "select 1") == [1]
+    workers = process.children()
+    leaving.pgconn.send_query(ENDLESS.encode())
+    leaving.close()
+    wait_for(lambda: not all(worker.is_running() for worker in workers), timeout_s=pool.DEADLINE_S / 2)
 
 
 def test_stalled_clients_hold_no_worker_and_no_archive(served: Endpoint, connection: Connection) -> None:

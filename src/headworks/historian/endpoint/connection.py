@@ -20,16 +20,36 @@ PREPARED_MAX, PORTALS_MAX = 1000, 16  # of a connection
 PREPARED_BYTES_MAX = 4 << 20
 SEND_BYTES = 64 << 10
 STALLED_S = 60.0  # a client that reads nothing for this long is disconnected
+ABANDONED_CHECK_S = 1.0
 Named = TypeVar("Named")
+
+
+class ClientReader(asyncio.StreamReader):
+    """Notices the end of the stream even while earlier messages are unread."""
+
+    has_ended = False
+
+    def feed_eof(self) -> None:
+        self.has_ended = True
+        super().feed_eof()
+
+    def set_exception(self, exc: BaseException) -> None:
+        self.has_ended = True
+        super().set_exception(exc)
 
 
 class Channel:
     """Reads and writes the messages of one client."""
 
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def __init__(self, reader: ClientReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
         self._output = bytearray()
+
+    @property
+    def is_abandoned(self) -> bool:
+        """Whether the client has closed its end."""
+        return self._reader.has_ended
 
     async def receive(self, size_bytes_max: int, *, has_tag: bool = True) -> tuple[bytes, Fields]:
         """Only the first message has no tag."""
@@ -263,7 +283,9 @@ class Connection:
         await self._check_access()
         self._running = running = asyncio.create_task(self._pool.run(job, spool, self._session.timeout_s))
         try:
-            await asyncio.wait([running])
+            while not (await asyncio.wait([running], timeout=ABANDONED_CHECK_S))[0]:
+                if self._channel.is_abandoned:  # its query must not keep a worker busy
+                    raise ConnectionAbortedError
         finally:
             running.cancel()
             self._running = None

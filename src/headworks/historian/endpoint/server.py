@@ -14,7 +14,7 @@ from pathlib import Path
 from headworks.errors import Denied, Error, Unavailable
 from headworks.historian.endpoint import protocol
 from headworks.historian.endpoint.access import Login, log_in
-from headworks.historian.endpoint.connection import Channel, Connection
+from headworks.historian.endpoint.connection import Channel, ClientReader, Connection
 from headworks.historian.endpoint.pool import Pool
 from headworks.historian.endpoint.protocol import Fields, message, strings, unsupported, violation
 from headworks.historian.endpoint.session import Session
@@ -83,10 +83,10 @@ class Server:
             else:
                 writer.transport.abort()
 
-    async def _negotiate(self, client: socket.socket) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _negotiate(self, client: socket.socket) -> tuple[ClientReader, asyncio.StreamWriter]:
         """Reads without a buffer, in which plain text that precedes the handshake could pass for encrypted."""
         loop, context = asyncio.get_running_loop(), None
-        reader = asyncio.StreamReader()
+        reader = ClientReader()
         while context is None:
             start = b""
             while len(start) < 8:

@@ -254,10 +254,14 @@ class TopicConversion:
     def add_columns(self, records: list[Record]) -> None:
         """Add a file without rows, which has the columns and types that these records would add."""
         columns = _ObservedColumns(self._inferred)
-        decoded = list[Record]()
-        for record in records:
-            with suppress(Refused):  # it is not part of the query
-                decoded.append(self._decode(record) if self._avro or self._schema else record)
+        decoded = records
+        if self._avro or self._schema:
+            decoded = []
+            for record in records:
+                with suppress(Refused):  # it is not part of the query
+                    decoded.append(self._decode(record))
+        if self.paths and self._used is not None and columns.partial_table(decoded, self._used) is not None:
+            return  # they add nothing that the query uses
         pq.write_table(columns.table(decoded).slice(0, 0), file := pa.BufferOutputStream())
         self._add(_Converted([file.getvalue().to_pybytes()], 0, 0, columns.inferred, frozenset()))
 

@@ -12,7 +12,7 @@ import pytest
 
 from headworks.errors import Error, Refused
 from headworks.historian.endpoint import values
-from headworks.historian.endpoint.connection import Channel, Connection
+from headworks.historian.endpoint.connection import Channel, ClientReader, Connection
 from headworks.historian.endpoint.pool import Job, Outcome, Pool, Spool
 from headworks.historian.endpoint.protocol import HEADER, data_row, message, strings
 from headworks.historian.endpoint.session import Session, statements
@@ -38,7 +38,7 @@ class Output(bytearray):
 
 async def responses(data: bytes, scratch: Path) -> str:
     """The tags of the responses, without those that report settings. `!` stands for a fatal error."""
-    reader, output, pool = asyncio.StreamReader(), Output(), ThreeRows(scratch, scratch)
+    reader, output, pool = ClientReader(), Output(), ThreeRows(scratch, scratch)
     reader.feed_data(data)
     reader.feed_eof()
     channel, end = Channel(reader, output), ""  # type: ignore[arg-type]
