@@ -97,14 +97,16 @@ def _cells(line: str, delimiter: str) -> list[str]:
 
 
 def _footer_length(lines: Sequence[str], rows: Sequence[list[str]], dated: Sequence[int]) -> int:
-    """A footer has a label, and no time. A line with an odd number of quotes may continue a cell."""
+    """A footer has no time, and a label or a blank line above it. An odd number of quotes continues a cell."""
     length = 0
     for number, (line, cells) in enumerate(islice(zip(reversed(lines), reversed(rows), strict=True), EDGE_ROWS_MAX), 1):
         if not (label := next(filter(None, cells), "")):
             continue
         times = [cells[index] for index in dated if index < len(cells)]
         has_time = any(text[:1].isdigit() or DATE_AND_TIME.fullmatch(text) for text in times)
-        is_footer = dated and not has_time and not re.match(r"[-+]?\d", label) and line.count('"') % 2 == 0
+        is_set_apart = number < len(rows) and not any(rows[-number - 1])
+        is_marked = is_set_apart or not re.match(r"[-+]?\d", label)
+        is_footer = dated and not has_time and is_marked and line.count('"') % 2 == 0
         if label != WINCC_COUNT and not is_footer:
             break
         length = number

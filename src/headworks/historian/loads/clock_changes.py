@@ -18,6 +18,7 @@ from headworks.tabular.repeated_hour import HOURS_MS, RepeatedTime, RowOrder, re
 from headworks.tabular.times import TimeReader
 
 REPEATED_ROWS_MAX = 500_000  # they wait in memory for the end of the file
+COMPARED_ROWS_MAX = 100
 _FLAG = re.compile(r"(is.?)?(dst|repeated.?hour|summer.?time|sommerzeit)(.?flag)?", re.IGNORECASE)
 TimedRows = tuple[pa.Table, pa.Array]  # cells, and their times in milliseconds
 
@@ -95,8 +96,16 @@ class RowTimes:
         """The rows of repeated hours, if any is in the period to load."""
         if not any(row.first_ms in self._period or row.second_ms in self._period for row in self._repeated):
             return None
-        times_ms = resolve_repeated(self._repeated, self._order, self._reader)
-        return pa.concat_tables(self._repeated_cells), pa.array(times_ms, pa.int64())
+        cells = pa.concat_tables(self._repeated_cells)
+        try:
+            return cells, pa.array(resolve_repeated(self._repeated, self._order, self._reader), pa.int64())
+        except Refused as error:  # the cause may be a column that the options ignore, such as a register
+            alike = [index for index, row in enumerate(self._repeated) if row[:2] == self._repeated[0][:2]]
+            rows = cells.take(alike[:COMPARED_ROWS_MAX]).to_pylist()
+            if not (hint := self._shape.distinguishing_hint(rows)):
+                raise
+            message = f"{self._unit}s {rows[0][LINE]} to {rows[-1][LINE]} have the same key and time"
+            raise Refused(message, hint=hint) from error
 
     def warnings(self) -> Iterator[str]:
         """The rows that the options have omitted."""

@@ -22,7 +22,7 @@ from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
 from headworks.historian.loads.cells import LINE, START, CsvCells, ParquetCells, open_cells, stripped
-from headworks.historian.loads.clock_changes import RowTimes, TimedRows
+from headworks.historian.loads.clock_changes import COMPARED_ROWS_MAX, RowTimes, TimedRows
 from headworks.historian.loads.shapes import ExportOptions, ExportShape, Frame, with_known_layout
 from headworks.historian.loads.text_signals import TextSignals
 from headworks.historian.loads.time_columns import ENDING
@@ -39,7 +39,6 @@ from headworks.model.signals.validity import BAD_PATTERN, QUALITY
 from headworks.tabular.columns import BadCell, resolve_types
 from headworks.tabular.times import TimeReader, quoted_path, with_zone_names
 
-COMPARED_ROWS_MAX = 100
 _APART = "\0"  # the prefix of the cells that a field has for its text signals
 
 

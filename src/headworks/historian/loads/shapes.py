@@ -26,9 +26,11 @@ from headworks.history.changes.columns import COLUMNS_MAX
 from headworks.model.signals.device_values import example
 from headworks.model.signals.validity import QUALITY
 from headworks.tabular.columns import BLANKS, possible_numbers
+from headworks.tabular.dates import DATE_AND_TIME
 from headworks.tabular.layout import CsvOptions
 from headworks.tabular.times import time_columns_of
 
+LABELS_MAX = 10
 SIGNAL_CHARS_MAX, WILDCARDS_MAX = 300, 3
 _WINCC = {"VarName", "TimeString", "VarValue", "Validity"}
 _WINCC_EVENT = r"^\$RT_[A-Z]+\$$"
@@ -198,13 +200,14 @@ class ExportShape:
         return max(counts, key=counts.__getitem__, default="COLUMN")
 
     def distinguishing_hint(self, rows: Sequence[Mapping[str, Any]]) -> str:
-        """The remedy for rows with the same key and time, if they differ in a column with recurring cells."""
+        """The remedy for rows with the same key and time, if they differ in a column of a few labels."""
         others = (name for name in (*self._others, *sorted(self.skipped)) if self._sample.get(name))
-        differing = [name for name in others if len({row[name] for row in rows}) > 1]
-        counts = {name: len(set(self._sample[name])) for name in differing}
-        if len(differing) < 2:
+        variety = {name: len({row[name] for row in rows}) for name in others}
+        differing = [name for name, count in variety.items() if count > 1]
+        labels = [name for name in differing if _are_labels(self._sample[name])]
+        if len(differing) < 2 or not labels:
             return ""
-        name = min(differing, key=lambda name: (counts[name], bool(possible_numbers(rows[0][name].strip(), ".,"))))
+        name = max(labels, key=lambda name: (variety[name], -len(set(self._sample[name]))))
         only, column = shlex.quote(f"{name}={rows[0][name].strip()}"), shlex.quote(name)
         hint = f"they differ in {example(name)}; select one with `--only {only}`"
         if self._options.key:
@@ -330,6 +333,14 @@ class ExportShape:
             qualities = None if rows.qualities is None else rows.qualities.take(own)
             arrays = rows.keys.take(own), rows.times_ms.take(own), rows.lines.take(own)
             yield Frame(*arrays, {field: values.take(own)}, qualities)
+
+
+def _are_labels(cells: Sequence[str]) -> bool:
+    """Words, or integers that recur."""
+    distinct = set(cells)
+    if all(map(str.isdecimal, distinct)):
+        return len(distinct) <= LABELS_MAX and len(cells) >= 2 * len(distinct)
+    return not any(possible_numbers(text, ".,") or DATE_AND_TIME.fullmatch(text) or ":" in text for text in distinct)
 
 
 def _compiled(pattern: str) -> re.Pattern[str]:

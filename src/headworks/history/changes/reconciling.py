@@ -149,7 +149,7 @@ class Reconciler:
                 f"select key, time::varchar, {low}::varchar, {high}::varchar, epoch_ms(time) "
                 f"{groups} having {low} <> {high}"
             ):
-                hint = "check the key and the time zone; times are stored in milliseconds"
+                hint = "check the key and the time zone, or delete one of the rows; times are stored in milliseconds"
                 cell = describe_cell(name, *found[:2])
                 message = f"the new rows have both {found[2][:40]} and {found[3][:40]} as {cell}"
                 raise Contradiction(message, hint=hint, key=found[0], time_ms=found[4])

@@ -137,6 +137,7 @@ def test_both_commands_read_a_time_alike(title, texts, definition, expected):
         ("Time zone: UTC\n\ntime;v\n2026-07-01 08:00;1\n", ["07-01 08:00"]),
         ("time;TZ;v\n2026-07-01 08:00;America/New_York;1\n2026-07-01 08:00;+01:00;2\n", ["07-01 12:00", "07-01 07:00"]),
         ("From;At;Until;v\n01.07.2026;08:00;02.07.2026;1\n", ["07-01 06:00"]),
+        ("time;v\n2026-07-01 08:00;1\n\n;1\n", ["07-01 06:00"]),
         ("time;v\nunit;kWh\n2026-07-01 08:00;1\n\nTotal;1\nEnd of report\n", ["07-01 06:00"]),
         (
             counted("time", [*on(SPRING, "01:00"), *on(SPRING, "03:00")]) + f"{SPRING} 02:00;-\n",
@@ -289,6 +290,7 @@ REFUSALS = [
     (f"time;v\n{T};1\n{T}:01;2\n{T}:02;3\n{T}:03;4;5\n", "", "fields on line 5", True),
     (f"{T};1\n", "", "line 1 looks like data", True),
     (f"time;m;s;n;x\n{T};a;kwh;n;1\n", "--signal-column s", "its value column is unknown", False),
+    (counted("time;m", [f"{AUTUMN} 02:00;{name}" for name in "xyxy"]), "", "lines 2 to 5 have the same key", False),
     (f"time;m;v\n{T};x;1\n{T};y;2\n", "", "line 2 of export and line 3 of export", False),
     (f"time;m;s;v\n{T};m;in;1\n{T};m;out;2\n", "--key-column m", "line 2 of export and line 3 of export", False),
     (f"{DAY_TITLES}{SPRING}{';1' * 24}\n", "", "line 3: 2026-03-29 has 23 intervals", False),
