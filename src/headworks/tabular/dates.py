@@ -34,8 +34,6 @@ def possible_orders(texts: Collection[str]) -> list[str]:
         this_year = datetime.now(UTC).year
         days = {order: {day for day in found if day.year <= this_year + 1} for order, found in days.items()}
     orders = [order for order, found in days.items() if len(found) == max(map(len, days.values()))]
-    if all(days[order] == days[orders[0]] for order in orders) and len(examples) == 1:
-        return orders[:1]
     has_clocks = len(matches) >= 2 * len(examples)  # otherwise 01/01, 01/02, 01/03 could well be months
     consecutive = [order for order in orders if has_clocks and _are_consecutive(days[order])]
     return consecutive if len(consecutive) == 1 else orders
@@ -65,6 +63,12 @@ def _day(match: re.Match[str], order: str) -> date | None:
         number = _MONTHS.index(month[:3].lower()) + 1 if month.isalpha() else int(month)
         return date(century + int(year), number, int(day)) if len(year) > 1 else None
     return None
+
+
+def is_same_day(text: str, orders: Collection[str]) -> bool:
+    """Whether the order makes no difference, as in 01/01/2026."""
+    match = DATE_AND_TIME.fullmatch(text)
+    return not match or len({_day(match, order) for order in orders}) == 1
 
 
 def parse_in_order(text: str, order: str) -> tuple[datetime, str]:

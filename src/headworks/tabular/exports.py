@@ -26,6 +26,7 @@ from headworks.tabular.layout import DELIMITERS, CsvOptions, CsvRow, TableLayout
 
 TITLE_ROWS_MAX = 50
 WORKBOOK_BYTES_MAX = 64 << 20
+PADDED_CELLS_MAX = 20_000_000
 _POINT = "\ue000"  # stands for the decimal separator of a workbook's numbers until that of its texts is known
 
 
@@ -48,7 +49,7 @@ def open_export(
     warnings = list[str]()
     file.seek(0)
     if file.read(4) == b"PK\x03\x04":
-        text = _as_csv(_sheet_rows(file, options), stack)
+        text = _as_csv(_sheet_rows(file, options, warnings), stack)
         options = options._replace(delimiter=",")
     else:
         if (encoding := detect_encoding(file, options.encoding)) == FALLBACK and not options.encoding:
@@ -67,6 +68,7 @@ def open_export(
     rows = read_rows(text, layout.delimiter, None, strict=False)
     titles = islice(takewhile(lambda row: row.line < layout.data_line, rows), TITLE_ROWS_MAX)
     preamble = [" ".join(row.cells) for row in titles if row.cells[: len(names)] != layout.names]
+    preamble += [f"time zone in {names[days.start]}"] if days else []
     extent = data_extent(text, layout, has_times=has_times)
     warnings += [*extent.warnings, *filter(None, [layout.warning])]
     return Export(text, extent.layout, names, preamble, warnings, extent.unfinished_line, days)
@@ -74,7 +76,10 @@ def open_export(
 
 def _day_layout(text: IO[str], options: CsvOptions) -> tuple[TableLayout | None, DayColumns | None]:
     """Numbered columns are channels if the rows have a time of day."""
-    for delimiter in () if options.columns or options.header_line else (options.delimiter or DELIMITERS):
+    given = (options.delimiter or "").replace("\\t", "\t")
+    for delimiter in () if options.columns or options.header_line else DELIMITERS:
+        if given and given != delimiter:
+            continue
         rows = list(islice(read_rows(text, delimiter, options.last_line, strict=False), TITLE_ROWS_MAX))
         for index, header in enumerate(rows[:-1]):
             if not (days := day_columns(header.cells)):
@@ -88,22 +93,31 @@ def _day_layout(text: IO[str], options: CsvOptions) -> tuple[TableLayout | None,
     return None, None
 
 
-def _sheet_rows(file: IO[bytes], options: CsvOptions) -> Iterable[CsvRow]:
+def _sheet_rows(file: IO[bytes], options: CsvOptions, warnings: list[str]) -> Iterable[CsvRow]:
     from headworks.tabular.workbooks import read_workbook
 
     file.seek(0)
     if len(content := file.read(WORKBOOK_BYTES_MAX + 1)) > WORKBOOK_BYTES_MAX:
         raise Refused(f"the workbook is larger than {WORKBOOK_BYTES_MAX >> 20} MB", hint="export it as CSV")
     workbook = read_workbook(content, options.sheet, _POINT, is_export=True)
-    if len(sheets := {name: rows for name, rows in workbook.items() if rows}) > 1:
+    dated = {name: rows for name, rows in workbook.items() if _has_date(rows[-TITLE_ROWS_MAX:])}
+    if len(sheets := dated or {name: rows for name, rows in workbook.items() if rows}) > 1:
         largest = max(sheets, key=lambda name: len(sheets[name]))
         hint = f"load one at a time, as with `--sheet {shlex.quote(largest)}`"
         raise Refused(f"it has the sheets {', '.join(sheets)[:500]}", hint=hint)
-    rows = next(iter(sheets.values()), [])
+    name, rows = next(iter(sheets.items()), ("", []))
+    if sum(map(bool, workbook.values())) > 1:
+        warnings.append(f"read the sheet {name!r}, because the others have no dates")
     decimal, width = options.decimal or _decimal_of_texts(rows), max((len(row.cells) for row in rows), default=0)
+    if len(rows) * width > PADDED_CELLS_MAX:
+        raise Refused(f"the sheet spans more than {PADDED_CELLS_MAX:,} cells", hint="delete the cells beside its table")
     for line, cells in rows:
         texts = [" ".join(cell.splitlines()).replace(_POINT, decimal) for cell in cells]
         yield CsvRow(line, texts + [""] * (width - len(texts)))
+
+
+def _has_date(rows: Iterable[CsvRow]) -> bool:
+    return any(DATE_AND_TIME.fullmatch(cell.strip()) for row in rows for cell in row.cells)
 
 
 def _decimal_of_texts(rows: Iterable[CsvRow]) -> str:

@@ -28,9 +28,13 @@ _USUAL_ZONE = {name: zone for zone, names in _ZONES.items() for name in names.sp
 _SEVERAL_MEANINGS = ("BST", "CST", "IST")  # also in Bangladesh, China and Ireland
 _GERMAN = {"MEZ": "CET", "MESZ": "CEST"}
 _NAME = re.compile(rf"(?<![A-Za-z])({'|'.join([*_USUAL_ZONE, *_GERMAN])})(?![A-Za-z])")
-_OFFSET = re.compile(r"(?<![a-z])(?:(?:utc|gmt) ?|(?=[-+]\d\d:\d\d))(?:([-+])([01]?\d)(?::?([0-5]\d))?)?(?![a-z\d])")
-_IANA = re.compile(r"\b(Africa|America|Asia|Atlantic|Australia|Europe|Pacific)(/[A-Za-z_]+)+")
-_MAY_BE_LOCAL = re.compile(r"\d\) *[a-z]|dst|daylight|local")  # as in Windows' `(UTC+01:00) Amsterdam`
+_OFFSET = re.compile(
+    r"(?:(?<![a-z])(?:utc|gmt) ?|(?<![\w:])(?<!\d )(?=[-+]\d\d:))"
+    r"([-+\u2212]) ?([01]?\d)(?::?([0-5]\d))?(?![\d:]|[.,]\d)"
+    r"|(?<![a-z])(?:utc|gmt)(?![a-z]| ?[-+\u2212] ?\d)"
+)
+_IANA = re.compile(r"\b(Africa|America|Asia|Atlantic|Australia|Etc|Europe|Pacific|US)(/[A-Za-z_]+)+([-+]\d+)?")
+_MAY_BE_LOCAL = re.compile(r"[\dct]\) +[a-z]|dst|daylight|local|standard")  # as in Windows' `(UTC+01:00) Amsterdam`
 
 
 class StatedZone(NamedTuple):
@@ -47,7 +51,7 @@ def stated_zone(text: str, own: tzinfo) -> StatedZone | None:
             return StatedZone(parse_zone(match[0]))
     if match := _OFFSET.search(text.lower()):
         offset = timedelta(hours=int(match[2] or 0), minutes=int(match[3] or 0))
-        fixed = timezone(-offset if match[1] == "-" else offset)
+        fixed = timezone(offset if match[1] == "+" else -offset)
         return StatedZone(fixed, own if _MAY_BE_LOCAL.search(text.lower()) else None)
     if not (names := [_GERMAN.get(name, name) for name in _NAME.findall(text)]):
         return None

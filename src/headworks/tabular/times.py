@@ -14,7 +14,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 
 from headworks.model.signals.device_values import NUMERIC, UNITS_PER_S, example, parse_time
 from headworks.tabular.columns import BadCell
-from headworks.tabular.dates import DATE_AND_TIME, parse_in_order, pattern_of, possible_orders
+from headworks.tabular.dates import DATE_AND_TIME, is_same_day, parse_in_order, pattern_of, possible_orders
 from headworks.tabular.stated_zones import standard_offset, stated_zone, usual_zone, zone_named, zone_option
 
 EPOCH, MS = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
@@ -36,13 +36,16 @@ class TimeReader:
         self._columns, self._declared, self.pattern = columns, zone, pattern
         self.zone, self.has_ends, self.warning = zone or default, False, ""
         self.detected_pattern = ""  # of the first time, without a `pattern`
-        self._order = ""
+        self._orders = list[str]()  # several while all dates so far are like 01/01/2026
         self._statement, self._stated = "", self.zone  # the two zones must agree on each time
         literals = re.sub("(?<![A-Z])Z$", " UTC", re.sub("%.", " ", pattern))
         notes = () if zone else filter(_ZONE_TITLE.search, preamble)
         for text in (literals, " ".join(columns), *notes):
             if not (stated := stated_zone(text, self.zone)):
                 continue
+            is_note = text not in (literals, " ".join(columns))
+            if is_note and stated.zone == standard_offset(self.zone, datetime.now(UTC).year) != UTC:
+                stated = stated._replace(local=self.zone)  # portals name a zone by its offset in winter
             if zone and text is literals:  # some devices append a Z to local times
                 self.warning = "" if stated.zone == zone else f"the times state a zone, but are read in {zone}"
             elif not (zone and stated.local):
@@ -51,15 +54,12 @@ class TimeReader:
             break
 
     def detect(self, texts: Collection[str]) -> None:
-        """Call this with some distinct times first. They must show which part of a date is the day."""
-        if self.pattern or self._order or not (orders := possible_orders(texts)):
+        """Call this with some distinct times first. They should show which part of a date is the day."""
+        if self.pattern or len(self._orders) == 1 or not (orders := possible_orders(texts)):
             return
-        text = next(filter(DATE_AND_TIME.fullmatch, texts))
-        if len(orders) > 1:
-            hint = f"use {' or '.join(self.remedy(pattern=pattern_of(text, order)) for order in orders)}"
-            raise BadCell(f"the order of day and month in {example(text)} is ambiguous", text, hint)
-        self._order = orders[0]
-        self.detected_pattern = pattern_of(text, self._order)
+        self._orders = orders
+        if len(orders) == 1:
+            self.detected_pattern = pattern_of(next(filter(DATE_AND_TIME.fullmatch, texts)), orders[0])
 
     def instants(self, text: str) -> tuple[int, int]:
         """See the module's docstring."""
@@ -82,7 +82,10 @@ class TimeReader:
         if not self.pattern:
             with suppress(ValueError):
                 return datetime.fromisoformat(text.replace(" UTC", "Z")), ""
-            return parse_in_order(text, self._order or "ymd")
+            if len(self._orders) > 1 and not is_same_day(text, self._orders):
+                hint = f"use {' or '.join(self.remedy(pattern=pattern_of(text, order)) for order in self._orders)}"
+                raise BadCell(f"the order of day and month in {example(text)} is ambiguous", text, hint)
+            return parse_in_order(text, self._orders[0] if self._orders else "ymd")
         name = ""
         if "%z" in self.pattern and (match := _ZONE_NAME.search(text)):
             name, text = match[0], f"{text[: match.start()]}+0000{text[match.end() :]}"
@@ -153,7 +156,7 @@ class TimeReader:
             with suppress(ValueError):
                 parse_in_order(text, order)
                 return f"correct it, or let the format be detected with {self.remedy(pattern='')}"
-        if DATE_AND_TIME.fullmatch(text) or self._order:
+        if DATE_AND_TIME.fullmatch(text) or self._orders:
             return "correct it, or delete the row"
         return """declare its format in the codes of strptime, such as --field 'time=COLUMN format="%d.%m.%Y %Hh%M"'"""
 

@@ -23,6 +23,7 @@ from headworks.tabular.times import EPOCH, MS, TimeReader
 UNIX_S_MIN = 10**9  # September 2001; an earlier result is more likely a date such as 260302080000, or .NET ticks
 CACHED_DAYS_MAX = 40_000
 SAMPLE_TIMES = 20_000
+FEW_TIMES = 500  # the reader parses them before DuckDB has started
 _LOCAL_EPOCH = EPOCH.replace(tzinfo=None)
 _DIGITS = {
     "%Y": r"(19[7-9]\d|20\d\d)",
@@ -86,7 +87,8 @@ class TimeParser:
         if not self._reader.detected_pattern:
             spread = texts.take(pa.array(range(0, len(texts), max(1, len(texts) // 1000)), pa.int64()))
             self._reader.detect(dict.fromkeys([*texts[:SAMPLE_TIMES].to_pylist(), *spread.to_pylist()]))
-        return self._formatted(texts, self._reader.detected_pattern) if self._reader.detected_pattern else None
+        pattern = self._reader.detected_pattern
+        return self._formatted(texts, pattern) if pattern and len(texts) > FEW_TIMES else None
 
     def _unix_times(self, numbers: pa.Array) -> pa.Array | None:
         def unit_of(number: int) -> str:

@@ -123,11 +123,7 @@ class CsvTable:
 
     def _resolve_times(self, times: TimeReader, key_index: int | None) -> dict[int, int]:
         """Check all times, and return the instants of the lines in repeated hours."""
-        lines = {self._time_text(cells): line for line, cells in islice(self.layout.rows(self._text), SAMPLE_ROWS)}
-        try:
-            times.detect(lines)
-        except BadCell as error:
-            raise error.at(lines[error.text]) from error
+        times.detect({self._time_text(cells): None for _, cells in islice(self.layout.rows(self._text), SAMPLE_ROWS)})
 
         def rows() -> Iterator[RepeatedTime]:
             for line, cells in self.layout.rows(self._text):

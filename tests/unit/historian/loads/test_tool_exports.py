@@ -113,6 +113,9 @@ def workbook(**sheets):
         ("t", ["2026-07-01T08:00:00Z"], "format=%Y-%m-%dT%H:%M:%SZ", ["07-01 08:00"]),
         ("t", ["2026-07-01T08:00:00Z"], "format=%Y-%m-%dT%H:%M:%SZ zone=+02:00", ["07-01 06:00"]),
         ("Date Time, GMT-05:00", ["2026-07-01 08:00"], "", ["07-01 13:00"]),
+        ("Time (Etc/GMT+5)", ["2026-07-01 08:00"], "", ["07-01 13:00"]),
+        ("Time (00:00-12:00)", ["2026-07-01 08:00"], "", ["07-01 06:00"]),
+        ("t", ["01/01/2026 08:00"], "", ["01-01 07:00"]),
         ("Date/time UTC", ["2026-07-01 08:00"], "", ["07-01 08:00"]),
         ("Time (CET)", ["2026-01-01 08:00"], "", ["01-01 07:00"]),
         ("MTU (EET/EEST)", ["2026-07-01 08:00"], "", ["07-01 05:00"]),
@@ -222,7 +225,7 @@ KWH, MODE = ("a", "03-02 00:00", "kwh", 1.5), ("b", "03-02 00:00", "mode", "x,\n
     [
         (INFLUX, "--key-column meter", [KWH, MODE]),
         (WINCC, "--field kwh=value", [KWH]),
-        (workbook(data=SHEET), "--key a", [(*KWH[:3], 1.234), (*KWH[:2], "mode", 2.5)]),
+        (workbook(notes=[["Hello"]], data=SHEET), "--key a", [(*KWH[:3], 1.234), (*KWH[:2], "mode", 2.5)]),
         (f"time,a,b\n{T},1.5,Auto\n", "--signals {key} --field kwh=value", [KWH, (*MODE[:2], "kwh_text", "Auto")]),
         (
             f"time,tag,value\n{T},b,Auto\n{T},a,1.5\n{T},c,unavailable\n",
@@ -282,6 +285,7 @@ REFUSALS = [
     (counted("t", [f"{T} CST"]), "--field time=t", "line 2: 'CST' is not an abbreviation", True),
     (counted("t_CET", [T, "2026-07-01 08:00"]), "--field time=t_CET", "line 3: the file states 't_CET'", True),
     (counted("t_UTC", [T]), "--field 'time=t_UTC zone=+01:00'", "line 2: the file states 't_UTC'", True),
+    ("Time zone: UTC+1\n\nt;v\n2026-07-01 08:00;1\n", "--field time=t", "line 4: the file states", True),
     (f"Sent;Read;v\n{T};{T};1\n", "", "its time column is unknown", False),
     (f"time;v\n{T};1\n\n{T}:01;OVER\n{T}:02;2\n", "", "line 4.* contains 'OVER'", True),
     (f"time;v\n{T};1\n{T}:01;2 kW\n", "", "line 3.* contains '2 kW'", True),
@@ -295,7 +299,7 @@ REFUSALS = [
     (f"time;m;s;v\n{T};m;in;1\n{T};m;out;2\n", "--key-column m", "line 2 of export and line 3 of export", False),
     (f"{DAY_TITLES}{SPRING}{';1' * 24}\n", "", "line 3: 2026-03-29 has 23 intervals", False),
     (f"{DAY_TITLES}{AUTUMN}{';1' * 24}\n", "", "line 3: 2025-10-26 has 25 intervals", False),
-    (workbook(notes=[["Hello"]], data=SHEET), "", "it has the sheets notes, data", True),
+    (workbook(notes=[[T]], data=SHEET), "", "it has the sheets notes, data", True),
     (workbook(data=[["time", "v", "w"], [T, "1,234", 1.5]]), "", "line 2: 1,234 could have", True),
 ]
 
@@ -329,6 +333,19 @@ def test_remedies_for_the_options_themselves_work():
     with pytest.raises(Refused, match="occurs twice on line 3") as refusal:
         produced_times(content := "Title\n\na;a\n1;2\n", "")
     assert produced_times(content, remedies(refusal.value)[0])
+
+
+@pytest.mark.parametrize("pattern", ["%m/%d/%y %I:%M %p", "%d.%m.%Y %H:%M %Z", "%b %d, %Y %H:%M:%S.%f%z"])
+def test_a_long_file_is_read_like_a_short_one(pattern):
+    start = datetime(2025, 10, 10, tzinfo=UTC)
+    texts = [(start + timedelta(hours=n)).astimezone(BERLIN).strftime(pattern) for n in range(600)]
+    assert times_by_value(counted("time", texts)) == every(60, start.isoformat(), 600)
+
+
+def test_a_first_part_of_new_year_does_not_decide_the_order_of_dates(monkeypatch):
+    monkeypatch.setattr(cells, "CHUNK_CHARACTERS", 1)
+    with pytest.raises(Refused, match="line 3: the order of day and month"):
+        read(counted("time", ["01/01/2026 08:00", "01/02/2026 08:00"]))
 
 
 @pytest.mark.parametrize("chunk", [1, 40, 1 << 20])
