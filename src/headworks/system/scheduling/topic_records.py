@@ -81,8 +81,8 @@ class TopicWatch:
         self._source = streams.open(trigger.topic, follow=True)
         self._as_read = AsRead(streams, trigger.topic)
         self._since_ms = 0  # time of the first poll
-        self._points: dict[str, bytes] = {}  # each partition's point when it was last read to the end
-        self._passed: dict[str, int] = {}  # offsets before which all matches are committed
+        self._points: dict[str, tuple[bytes, int]] = {}  # each partition's point and end when it was last read to it
+        self._passed: dict[str, range] = {}  # offsets from a committed position on that have no match to report
         self._last_match: InputItem | None = None  # for absence triggers: the last match not yet reported
         self._reported_at = float("-inf")
         self.reached: dict[tuple[str, int], int] = {}  # by topic and partition: the first record not passed to a run
@@ -169,7 +169,7 @@ class TopicWatch:
         matched: list[InputItem] = []
         positions: dict[str, tuple[int, int]] = {}
         starts = {
-            partition: max(watched.places[partition], self._passed.get(partition, 0))
+            partition: self._first_unscanned(partition, watched.places[partition])
             for partition in self._source.partitions()
         }
         self._source.expect(starts)
@@ -180,7 +180,7 @@ class TopicWatch:
             if items and self._trigger.absent_s is not None:
                 self._last_match, items = items[-1], []
             if not items:
-                self._passed[partition] = end
+                self._passed[partition] = range(first, end)
             matched += items
             positions[partition] = (first, end)
         waiting = [*reversed(watched.pending), *reversed(matched)]
@@ -194,10 +194,19 @@ class TopicWatch:
             matched, self._last_match, self._reported_at = [self._last_match], None, now.steady
         return DataArrived(self._unit, self._trigger, tuple(matched), positions) if matched or must_commit else None
 
+    def _first_unscanned(self, partition: str, committed: int) -> int:
+        """Skip the records that are known not to match.
+
+        The committed position can move back: a node that receives a task begins at the end of the topic, and adopts the
+        previous node's position once it has the lease.
+        """
+        passed = self._passed.get(partition, range(0))
+        return passed.stop if committed in passed else committed
+
     def _matching(self, partition: str, start: int, limit: int) -> tuple[list[InputItem], int]:
         """Return at most `limit` matches from `start` on, and the offset up to which the partition was scanned."""
         point = self._source.point(partition)
-        if point and self._points.get(partition) == point:
+        if point and self._points.get(partition) == (point, start):
             return [], start
         matched: list[InputItem] = []
         offset, latest = start, time.time()
@@ -215,7 +224,7 @@ class TopicWatch:
                 )
                 continue
             if following == offset:
-                self._points[partition] = point
+                self._points[partition] = point, offset
                 return matched, offset
             for record in records:
                 if (group := recipient(record, self._trigger.topic)) and self._unit not in units_of_group(group):

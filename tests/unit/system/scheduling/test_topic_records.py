@@ -90,6 +90,24 @@ def test_a_new_trigger_begins_at_the_end_and_a_new_partition_at_its_first_record
     assert trigger.offsets() == [("0", 2), ("1", 0)]
 
 
+@pytest.mark.parametrize("has_read_a_match", [False, True])
+def test_a_task_that_moves_here_resumes_where_its_last_node_stopped(
+    log: Log, tmp_path: Path, has_read_a_match: bool
+) -> None:
+    """A node polls before it has the task's lease. The previous node's state then replaces its own."""
+    log.create("raw", partitions=1)
+    previous = Trigger(tmp_path)
+    assert previous.offsets() == []
+    write(log, b"1")
+    successor = Trigger(tmp_path)
+    assert successor.offsets() == []
+    if has_read_a_match:
+        write(log, b"2")
+        assert successor.offsets() == [("0", 1)]
+    successor.watched = previous.watched
+    assert successor.offsets() == [("0", 0), ("0", 1)][: 1 + has_read_a_match]
+
+
 def test_a_topic_created_later_is_read_from_its_first_record(log: Log, tmp_path: Path) -> None:
     trigger = Trigger(tmp_path)
     assert trigger.offsets() == []
