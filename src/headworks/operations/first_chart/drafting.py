@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -47,6 +48,7 @@ from headworks.streams.log.record_batch import Record
 
 STAGE_NAME_CHARS_MAX = 30
 WARNING_CHARS_MAX = 1000
+_DEVICE_FIELD = re.compile(r"(device|meter|sensor|station|tag)(_?(id|name))?")
 _METADATA = ("quality", "status", "source_time", "unit", ARRIVAL)  # fields that sources add to their readings
 
 
@@ -192,7 +194,9 @@ def _try_out(
         except Error as error:
             failures.append(error)
             continue
-        draft.readings += _readings(stage.name, expanded, _results(draft, expanded, records))
+        results = _results(draft, expanded, records)
+        draft.readings += _readings(stage.name, expanded, results)
+        draft.warnings.append(_shared_key_warning(stage.name, results))
     if len(failures) == len(stages):
         raise failures[0]
     draft.warnings += [error.message for error in failures]
@@ -231,6 +235,21 @@ def _results(draft: Draft, stage: OfflineStage, records: Sequence[Record]) -> li
         draft.warnings += runner.warnings.values()
     draft.warnings += [f"would be dead-lettered: {reason}" for output in outputs for _, reason in output.rejected[:1]]
     return [record for output in outputs for record in output.records]
+
+
+def _shared_key_warning(stage: str, records: Sequence[Record]) -> str:
+    """A file with the columns `time,meter,kwh` has several devices, but all its rows get the same key."""
+    first = dict[tuple[bytes | None, str], object]()
+    for record in records:
+        for name, value in json.loads(record.value or b"{}").items():
+            if (
+                _DEVICE_FIELD.fullmatch(name)
+                and value is not None
+                and first.setdefault((record.key, name), value) != value
+            ):
+                remedy = f"add `sql: select *, {name} as key from records` to the stage {stage}"
+                return f"`{name}` seems to name several devices, whose readings would be mixed; {remedy}"
+    return ""
 
 
 def _readings(name: str, stage: OfflineStage, records: Sequence[Record]) -> Iterator[FirstReading]:

@@ -24,6 +24,7 @@ from headworks.operations.first_chart.drafting import InitOrder, draft_platform
 from headworks.operations.first_chart.panels import Chart, FirstReading, choose_charts
 from headworks.operations.first_chart.platform_text import StageDraft, platform_text
 from headworks.operations.first_chart.tag_lists import discovered_list, given_list
+from headworks.records.sql.record_query import RecordQuery
 from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.streams.log.record_batch import Record
 from support.docs import ROOT
@@ -179,3 +180,11 @@ def test_the_hint_for_a_missing_extra_has_all_that_the_platform_lacks(monkeypatc
         load(ROOT / "examples/station", checks=Checks(machine=True))
     (hint,) = {error.hint for error in refusal.value.errors if "is not installed" in error.message}
     assert all(package in hint for package in ("pymodbus", "pyarrow", "duckdb", "xlsxwriter"))
+
+
+def test_a_file_of_several_devices_gets_a_remedy_that_works(tmp_path: Path) -> None:
+    (tmp_path / "log.csv").write_text("meter,kwh\nm1,100\nm2,9000\nm1,101\n")
+    draft = draft_platform(print, InitOrder(f"file:{tmp_path}/log.csv", None, 1, "plant", tmp_path, tmp_path))
+    (query,) = re.findall("would be mixed; add `sql: (.*)`", "\n".join(draft.warnings))
+    (result,) = RecordQuery(query).apply(Record(b"log", b'{"meter": "m2", "kwh": 9000}'))
+    assert result.key == b"m2"
