@@ -55,7 +55,8 @@ class Logger:
         cut = len(self._unwritten) if is_whole else self._chance.randint(0, len(self._unwritten))
         if self.style == "rsync" and self._path.exists():
             os.replace(shutil.copy(self._path, self._path.with_name(".new")), self._path)
-        self._stage.append(self._path.name, self._unwritten[:cut])
+        if cut or self.style == "rsync" or not self._path.exists():
+            self._stage.append(self._path.name, self._unwritten[:cut])
         self._unwritten = self._unwritten[cut:]
 
     def back_up(self) -> None:
@@ -257,6 +258,44 @@ def test_a_backup_is_not_read(follow: Follow, has_time: bool) -> None:
     assert ["taken for a copy" in text for text in stage.incidents] == [True] * 2 * (not has_time)
 
 
+def test_a_backup_may_be_overwritten_by_the_next(follow: Follow) -> None:
+    stage = follow("*.log", fields=(("time", "time"),))
+    for generation in range(3):
+        path = stage.append("a.log", lines(2 * generation, 2 * generation + 1))
+        stage.touch(Path(shutil.copy(path, f"{path}.old")))
+        stage.append("a.log", lines(2 * generation + 1, 2 * generation + 2))
+        stage.run(15)
+        path.rename(f"{path}.{generation}")
+    assert stage.run(70) == lines(0, 6).splitlines() and not stage.incidents
+
+
+def test_a_newer_file_waits_for_one_that_may_be_a_copy(follow: Follow) -> None:
+    stage = follow("*.log", fields=(("time", "time"),))
+    path = stage.append("a-2027-01-01.log", lines(0, 2))
+    stage.touch(Path(shutil.copy(path, f"{path}.old")))
+    stage.touch(path)
+    stage.append("a-2027-01-02.log", lines(2, 3))
+    stage.append("b-2027-01-02.log", "other\n")
+    assert stage.run(2) == ["other"]
+    assert stage.run(15)[1:] == lines(0, 3).splitlines()
+
+
+@pytest.mark.parametrize("has_time", [False, True])
+@pytest.mark.parametrize("is_down", [False, True])
+def test_a_file_that_is_refilled_with_the_same_rows_is_reported(follow: Follow, has_time: bool, is_down: bool) -> None:
+    stage = follow("result.log", fields=(("time", "time"),) * has_time)
+    path = stage.append("result.log", "OK\n")
+    stage.run()
+    path.write_text("OK\n")
+    stage.touch(path)
+    if is_down:
+        stage.restart(60)
+    stage.run()
+    stage.restart()
+    assert stage.run() == ["OK"]
+    assert ["result.log was written again" in text for text in stage.incidents] == [True] * (not has_time)
+
+
 def test_a_shortened_file_is_reported_as_repeating_rows(follow: Follow) -> None:
     stage = follow("a.log")
     path = stage.append("a.log", "1\n2\n")
@@ -434,7 +473,7 @@ def test_a_truncation_without_a_copy_is_always_reported(follow: Follow) -> None:
 def test_the_loss_of_a_file_that_was_never_readable_is_reported(follow: Follow) -> None:
     stage = follow("a.csv")
     path = stage.append("a.csv", "1,2\n3,4\n")
-    assert stage.run() == [] and "columns=a,b,c" in stage.source.warning
+    assert stage.run() == [] and "columns=column_1,column_2" in stage.source.warning
     path.write_text("a,b\n5,6\n")
     stage.restart()
     assert stage.run() == [{"a": 5, "b": 6}] and not stage.source.warning

@@ -291,6 +291,7 @@ class FileFollower(LiveSource):
     def _read_chunks(self) -> None:
         """Older files come first, so that the rows of a logger stay in order."""
         tracker, now_s, room = self._tracker, time.monotonic(), BATCH_RECORDS_MAX
+        waiting_loggers = set[str]()
         for number, file in sorted(tracker.files.items(), key=self._age):
             entry = self._ledger.entries[number]
             is_settled = tracker.unchanged_s(number, now_s) >= self._settle_s
@@ -303,10 +304,23 @@ class FileFollower(LiveSource):
             elif room <= 0 or len(self._chunks) == BATCH_FILES_MAX:
                 self._has_more = True
                 return
+            elif not entry.read.offset and self._must_wait(number, file, waiting_loggers):
+                waiting_loggers.add(self.pattern.key_of(file.name))
             elif chunk := self._read_file(entry, file, room, is_settled=is_settled):
                 self._chunks += [chunk] if chunk.following != entry else []
                 room = 0 if chunk.has_more else room - len(chunk.rows)
                 self._has_more |= chunk.has_more
+
+    def _must_wait(self, number: int, file: LogFile, waiting_loggers: set[str]) -> bool:
+        """Whether a new file may be a copy, or follows one."""
+        if waiting_loggers and self.pattern.key_of(file.name) in waiting_loggers:
+            return True
+        try:
+            return self._tracker.may_be_copy(number, time.monotonic())
+        except Replaced:
+            return True
+        except OSError:  # reading reports it
+            return False
 
     def _age(self, item: tuple[int, LogFile]) -> tuple[int, bool, bool, str]:
         number, file = item
@@ -315,8 +329,6 @@ class FileFollower(LiveSource):
     def _read_file(self, entry: FileEntry, file: LogFile, room: int, *, is_settled: bool) -> Chunk | None:
         self._problems.pop(entry.number, None)
         try:
-            if not entry.read.offset and self._tracker.may_be_copy(entry.number, time.monotonic()):
-                return None
             entries = ChainMap({chunk.entry.number: chunk.following for chunk in self._chunks}, self._ledger.entries)
             entry = self._twins.advanced(entry, self._tracker.files, entries)
             chunk = read_chunk(file, entry, self.reader, room, is_settled=is_settled)

@@ -104,6 +104,7 @@ class Tracker:
             files.append(file)
         # No file is read from here on, so the update cannot fail halfway.
         self._report_replacements(located, listing)
+        self._report_refills(located)
         self.files = {entry.number: file for entry, file in zip(entries, files, strict=True)}
         for entry in entries:
             is_torn = entry.inode in torn and not entry.read.offset
@@ -273,6 +274,24 @@ class Tracker:
                 "so rows may be missing"
             )
 
+    def _report_refills(self, located: dict[int, LogFile]) -> None:
+        """Each run of a tester overwrites `result.csv` with the row `OK`. Only the time of modification shows that.
+
+        As in `_may_differ`, rows with their own time, or a whole mark of equal bytes, are taken for the same rows.
+        """
+        names = []
+        for number, file in () if self._have_time else located.items():
+            entry = self._ledger.entries[number]
+            is_fully_read = not entry.state and entry.first.offset and entry.read.offset == file.size
+            is_touched = _is_same_file(entry, file) and _modified_s(file) != entry.modified_s
+            if is_fully_read and is_touched and file.size < MARK_BYTES:
+                names.append(file.name)
+        if names:
+            self._report(
+                f"{first_few(sorted(names))} was written again with the same rows, which are not stored twice; "
+                "if they are new readings, declare `time` in `fields`, or poll the file with `every`"
+            )
+
     def _may_differ(self, entry: FileEntry, successor: LogFile) -> bool:
         """Whether a vanished file may have had further rows, or its successor may begin alike by coincidence.
 
@@ -322,7 +341,7 @@ class Tracker:
         again = "; its new content is read from the start, so rows may be repeated" * (is_truncated or is_rewritten)
         if number in self._lookalikes:
             again = f"; {self._lookalikes[number]} begins alike, so rows are repeated if that is its new name"
-        if is_copy:
+        if is_copy or self._is_redundant_backup(entry):
             pass
         elif State.UNREAD in entry.state:
             self._report(f"{event} before all of its rows were read{again}")
@@ -334,6 +353,13 @@ class Tracker:
         self._unobserved.discard(number)
         for facts in (self._missing_since, self._versions, self._changed_at, self._listed_at):
             facts.pop(number, None)
+
+    def _is_redundant_backup(self, entry: FileEntry) -> bool:
+        """Whether another file had all its rows. So the next backup may overwrite `tank.csv.old` without a loss."""
+        if not (self._have_time and entry.first.offset and entry.name.endswith(".old")) or State.UNREAD in entry.state:
+            return False
+        others = (self._ledger.entries[number] for number in self.files)
+        return any(other.first == entry.first and other.read.offset >= entry.read.offset for other in others)
 
     def may_be_copy(self, number: int, now_s: float) -> bool:
         """Whether a new file has to wait, because it repeats another that may be about to be truncated.
