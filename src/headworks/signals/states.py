@@ -506,10 +506,17 @@ class StageDevices:
         for record in reversed(records):
             if not first_estimate_s(record.cadence):
                 continue
+            if self._follows_polls(record):
+                return record.cadence.interval_s
             interval_s = provisional_interval_s(record.cadence, self.peer_intervals().get(record.shape, ()))
             if interval_s and not _is_switch(record):
                 return interval_s
         return 0.0
+
+    def _follows_polls(self, record: LatestRecord) -> bool:
+        """A URL may list events, whose keys never recur. So a device must have been in two successive polls."""
+        poll_s = self.status.poll_s
+        return abs(record.cadence.interval_s - poll_s) < poll_s / 2
 
     def peer_intervals(self) -> PeerIntervals:
         """The intervals that the devices have learned."""

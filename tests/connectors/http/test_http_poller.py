@@ -107,6 +107,7 @@ def test_a_failed_poll_disconnects_its_devices_until_the_next_response(monkeypat
     with scripted(lambda _: responses.pop(0)) as (url, _), closing(source_at(f"{url}/#every=1h")) as source:
         assert not source.receive(0) and "503" in source.status().outage
         assert source.receive(0) and not source.status().outage
+        assert source.status().poll_s == 3600
 
 
 def test_a_failed_page_is_retried_and_reported_until_the_poll_is_complete(monkeypatch: pytest.MonkeyPatch) -> None:

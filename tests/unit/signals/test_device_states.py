@@ -158,6 +158,18 @@ def test_first_gaps_give_a_provisional_interval(tmp_path: Path, gaps_s: tuple[in
     assert plant.failures() == (["device:new"] if state == "stale" else [])
 
 
+@pytest.mark.parametrize("poll_s", [1, 3600])
+def test_a_device_in_two_successive_polls_has_their_interval(tmp_path: Path, poll_s: int) -> None:
+    plant = Plant(tmp_path)
+    plant.feed.observe(SourceStatus(poll_s=poll_s))
+    plant.after(poll_s, tank={"level": 1.5}, order1={"count": 1})
+    plant.after(poll_s, tank={"level": 1.5}, order2={"count": 1})
+    stage = plant.table.stages[STAGE]
+    assert (stage.timing("tank").kind, stage.timing("tank").interval_s) == ("sampled", poll_s)
+    plant.after(3 * poll_s + 3, order3={"count": 1})
+    assert plant.failures() == ["device:tank"]
+
+
 @pytest.mark.parametrize("gaps_before", [3, 5], ids=["provisional", "learned"])
 @pytest.mark.parametrize("gaps_after", [0, 1, 2])
 def test_an_interval_survives_a_restart_and_a_late_return(tmp_path: Path, gaps_before: int, gaps_after: int) -> None:

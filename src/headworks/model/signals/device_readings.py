@@ -70,6 +70,7 @@ class SourceStatus(msgspec.Struct, frozen=True, omit_defaults=True):
     is_stopped: bool = False  # the run's last report
     lost_s: float = 0.0  # the end of the last outage whose messages were not recovered
     may_drop_records: bool = False  # `reports_changes` is set only because the stage filters
+    poll_s: float = 0.0  # the interval of a source whose polls need not return the same devices
 
     @property
     def is_subscription(self) -> bool:

@@ -37,7 +37,7 @@ class HttpPoller(LiveSource):
 
     def status(self) -> SourceStatus:
         outage = self._outage
-        return SourceStatus(outage=outage or "", is_starting=outage is None)
+        return SourceStatus(outage=outage or "", is_starting=outage is None, poll_s=self._schedule.every_s)
 
     def receive(self, wait_s: float) -> list[Record]:
         if (early_s := self._request_at - time.monotonic()) > 0:
