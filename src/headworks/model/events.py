@@ -369,6 +369,6 @@ Event = (
 )  # fmt: skip
 
 
-def is_cluster_alert(about: str, data: dict[str, Any]) -> bool:
-    """Whether a `HistoryEvent` belongs to an alert on the whole cluster, which every server records."""
-    return data.get("shared") is True and "@" not in about
+def is_shared_alert(data: dict[str, Any]) -> bool:
+    """Whether a `HistoryEvent` is of an alert that every server records: on the whole cluster, or on another node."""
+    return data.get("shared") is True

@@ -141,6 +141,18 @@ def test_a_release_that_was_replaced_after_failing_its_tests_is_an_incident(app:
     assert app.numbers() == [*range(30)]
 
 
+def test_a_span_lists_each_node_on_which_it_was_processed(app: App) -> None:
+    for node in ("", "one", "two", "two", "one", "three"):
+        app.run(replace(FIRST, node=node))
+    delivery = app.start(replace(SECOND, node="one"))
+    spans = catch_up(delivery)._releases._journal.spans
+    delivery._close()
+    assert {(span.release, span.earlier_nodes, span.node) for span in spans} == {
+        (1, ("two", "one"), "three"),
+        (2, (), "one"),
+    }
+
+
 def test_a_manual_rollback_reverts_no_data(app: App) -> None:
     app.run(FIRST)
     app.run(SECOND, sql=NOTHING)

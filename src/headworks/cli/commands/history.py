@@ -118,7 +118,16 @@ def _follow_nodes(client: Client, answer: Events, query: dict[str, Any]) -> Iter
 
     Each node has its own sequence numbers, so each is polled by its own thread. Unreachable nodes are retried.
     """
-    batches = SimpleQueue[list[EventShape]]()
+    from headworks.model.cluster.alert_copies import AlertCopies
+
+    batches, copies = SimpleQueue[list[EventShape]](), AlertCopies()
+
+    def without_copies(events: list[EventShape]) -> list[EventShape]:
+        return [
+            event
+            for event in events
+            if not copies.is_copy(event.get("node", ""), event["kind"], event["about"], event["at"], event["data"])
+        ]
 
     def follow(node: str, after: int | None) -> None:
         while True:
@@ -135,8 +144,10 @@ def _follow_nodes(client: Client, answer: Events, query: dict[str, Any]) -> Iter
     unreachable = {entry["node"]: None for entry in answer["unreachable"]}
     for node, after in {**unreachable, **answer["next_of"]}.items():
         Thread(target=follow, args=(node, after), daemon=True).start()
+    without_copies(answer["events"])  # copies of these may still arrive
     while True:
-        yield batches.get()
+        if events := without_copies(batches.get()):
+            yield events
 
 
 def _check_kind(kind: str) -> None:

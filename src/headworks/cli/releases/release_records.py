@@ -8,7 +8,7 @@ from headworks.cli.context import CliContext, missing_nodes
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.errors import Error
-from headworks.names import EVERY
+from headworks.names import EVERY, on_node
 from headworks.operations.times import clock
 
 PATH = "/v1/releases/records"
@@ -37,7 +37,7 @@ def records_table(records: Sequence[Answer], display: Display) -> list[str]:
     rows = [
         [
             entry["name"],
-            entry["stage"] + (f"@{entry['node']}" if entry["node"] else ""),
+            on_node(entry["stage"], ",".join([*entry["earlier_nodes"], entry["node"]])),
             clock(entry["began_at"], now=display.now),
             _ranges(entry),
             entry["target"],

@@ -23,6 +23,7 @@ VERDICTS_PATH = "/v1/self/stage/releases"
 JOURNAL_SUFFIX = ".releases"  # follows the key of the stage's positions
 MEMORY_PREFIX = "releases:"  # of the copies in the memory of a stage
 DECODED_BYTES_MAX = 16 << 20
+EARLIER_NODES_MAX = 4
 
 # trial: the release may still be rejected. kept: its results stand. redone: another release processed the span again,
 # and nothing is left to do. reported: an incident names it. repaired: by `hw stage repair`.
@@ -50,6 +51,12 @@ class ReleaseSpan(msgspec.Struct, frozen=True, omit_defaults=True):
     period_ms: tuple[int, int] | None = None  # of a reported span: the timestamps of its records, end exclusive
     node: str = ""  # of a cluster: the last one on which the release processed it
     awaits_test: bool = False  # the stage has smoke tests, and is not known to have passed them in this release
+    earlier_nodes: tuple[str, ...] = ()  # the other nodes on which the release processed it, oldest first
+
+    def continued_on(self, node: str) -> ReleaseSpan:
+        """The span after its stage has started on a node."""
+        earlier = tuple(name for name in (*self.earlier_nodes, self.node) if name not in ("", node))
+        return msgspec.structs.replace(self, node=node, earlier_nodes=earlier[-EARLIER_NODES_MAX:])
 
     @property
     def has_output(self) -> bool:

@@ -131,7 +131,7 @@ class ReleaseTracker:
             if self._is_own(span):
                 del missing[span.partition]
                 known = tuple(dict.fromkeys((*span.producers, *producers)))
-                changed = replace(span, producers=known[-PRODUCERS_MAX:], node=self._verdicts.node)
+                changed = replace(span.continued_on(self._verdicts.node), producers=known[-PRODUCERS_MAX:])
             elif route.chain.has(span.partition):
                 end = span.end or (positions.get(span.partition) if span.source == self._source else None)
                 changed = replace(span, end=end, ended_ms=span.ended_ms or now_ms)

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import msgspec
+import pytest
+
 from headworks.model.cluster.assignments import ClusterApp
+from headworks.system.api.events.events import Events, EventShape
 from headworks.system.api.forwarding.all_nodes import unplaced_reason
 from headworks.system.api.forwarding.node_responses import Marks
 
@@ -44,3 +48,27 @@ def test_reports_about_the_whole_cluster_are_not_attributed_to_the_responding_no
     marked = Marks("edge-1", {"main", "shop"}, [note]).marked(response)
     assert marked["upgrades"] == [note, "deploying main/web@edge-1"]
     assert [condition["text"] for condition in marked["conditions"]] == [note, "shop/api.1@edge-1 failed"]
+
+
+def alert_events(node: str, *alerts: tuple[str, float, bool]) -> Events:
+    """As the first node receives them. Each alert has its ID, its time, and whether servers share it."""
+    shapes = [
+        EventShape(1, "AlertRaised", id, at, "lost", {"shared": True} if shared else {}) for id, at, shared in alerts
+    ]
+    response = msgspec.to_builtins(Events(shapes, 1))
+    return msgspec.convert(response if node == "one" else Marks(node, {"shop"}).marked(response), Events)
+
+
+@pytest.mark.parametrize("id", ["stage:shop/in:0a1b", "failed:shop/in", "disk", "rule:hot:a@b"])
+def test_merged_events_have_the_alert_of_an_edge_node_once(id: str) -> None:
+    copies = [(f"{id}@box", 12.0, True), (f"{id}@box", 52.0, True)]
+    responses = {
+        "one": alert_events("one", *copies, (id, 60.0, False)),
+        "two": alert_events("two", *copies, (id, 61.0, False)),
+        "box": alert_events("box", (id, 10.0, False), (id, 50.0, False)),
+    }
+    merged = Events.joined(responses, "one", {}).events
+    assert [(event.at, event.node) for event in merged] == [(10, "box"), (50, "box"), (60, "one"), (61, "two")]
+    del responses["box"]
+    merged = Events.joined(responses, "one", {}).events
+    assert [event.about for event in merged if event.at < 60] == [f"{id}@box"] * 2

@@ -15,8 +15,9 @@ from msgspec.structs import replace
 from headworks import names
 from headworks.errors import Error, Refused
 from headworks.host.output.files import was_unit
+from headworks.model.cluster.alert_copies import AlertCopies
 from headworks.model.cluster.merged_response import MergedResponse, int_parameter
-from headworks.model.events import HistoryEvent, is_cluster_alert
+from headworks.model.events import HistoryEvent
 from headworks.roles import includes
 from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
@@ -28,7 +29,6 @@ from headworks.system.changes.entries import concerns, is_by, without_variables
 from headworks.system.journals.event_history import HistoryEntry
 
 LIMIT = 100  # default
-COPY_S = 300.0  # the nodes record an event of a cluster-wide alert within this time
 EVENTS_MAX = 100_000
 CHANGES_MAX = 10_000
 SEE_VARIABLES = ("operator", "deployer")
@@ -79,18 +79,8 @@ class Events(MergedResponse, frozen=True):
 
 
 def _without_copies(events: Iterable[EventShape]) -> list[EventShape]:
-    """Keep the first of the nodes' events for a cluster-wide alert. A node's second event is a new occurrence."""
-    kept = list[EventShape]()
-    latest: dict[tuple[str, str], tuple[float, set[str | UnsetType]]] = {}  # its time, and the nodes that recorded it
-    for event in events:
-        if is_cluster_alert(event.about, event.data):
-            at, nodes = latest.get((event.kind, event.about), (0.0, set()))
-            if nodes and event.node not in nodes and event.at - at <= COPY_S:
-                nodes.add(event.node)
-                continue
-            latest[event.kind, event.about] = event.at, {event.node}
-        kept.append(event)
-    return kept
+    copies = AlertCopies()
+    return [item for item in events if not copies.is_copy(str(item.node), item.kind, item.about, item.at, item.data)]
 
 
 @endpoint(

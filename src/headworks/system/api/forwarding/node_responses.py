@@ -15,7 +15,7 @@ import msgspec
 from starlette.responses import Response
 
 from headworks.foundation.http_server import json_response
-from headworks.model.events import is_cluster_alert
+from headworks.model.events import is_shared_alert
 from headworks.names import app_of, on_node
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment import cluster_apps
@@ -53,7 +53,7 @@ class Marks:
     """Appends this node's name to the names of its units. `apps` lists the node's apps.
 
     Cluster-wide conditions, their events and the texts in `cluster_notes` stay as they are, because their units may run
-    anywhere.
+    anywhere. So do the events of other nodes' alerts, which already name their node.
     """
 
     def __init__(self, node: str, apps: Iterable[str], cluster_notes: Iterable[str] = ()) -> None:
@@ -77,7 +77,7 @@ class Marks:
         if isinstance(value, dict) and field != OF_FILES:
             if value.keys() >= DEVICE or field in DEVICE_FIELDS or value.get("cluster_wide") is True:
                 return value
-            if value.keys() >= EVENT and is_cluster_alert(value["about"], value.get("data") or {}):
+            if value.keys() >= EVENT and is_shared_alert(value.get("data") or {}):
                 return value
             if field in PROGRAM_FIELDS:
                 return {name: self.marked(item, name if name in NAME_FIELDS else field) for name, item in value.items()}

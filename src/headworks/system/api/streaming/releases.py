@@ -95,7 +95,8 @@ class ProcessedRecords(msgspec.Struct, frozen=True):
     has_output: bool
     state: SpanState
     revision: int  # of the journal, of which a stage leaves a copy on each node that it has run on
-    node: str = ""
+    node: str = ""  # the last one; empty if the platform was not a cluster yet
+    earlier_nodes: tuple[str, ...] = ()
 
 
 class ReleaseRecords(MergedResponse, frozen=True):
@@ -107,9 +108,7 @@ class ReleaseRecords(MergedResponse, frozen=True):
 
     @classmethod
     def joined(cls, answers: Mapping[str, Self], here: str, query: Mapping[str, str]) -> Self:
-        entries = [
-            replace(entry, node=entry.node or node) for node, answer in answers.items() for entry in answer.records
-        ]
+        entries = [entry for answer in answers.values() for entry in answer.records]
         entries.sort(key=lambda entry: entry.revision)
         newest = {(entry.stage, entry.target, entry.release, entry.began_at): entry for entry in entries}
         return cls(
@@ -145,4 +144,5 @@ def _entries(journal: ReleaseJournal) -> Iterator[ProcessedRecords]:
             state=max(spans, key=lambda span: span.state != "kept").state,
             revision=journal.revision,
             node=spans[0].node,
+            earlier_nodes=spans[0].earlier_nodes,
         )
