@@ -269,3 +269,20 @@ def test_a_plan_names_an_edit_that_changes_past_bills(tmp_path, edit, warning):
     before, after = configured(tmp_path, text), configured(tmp_path, text.replace(*edit))
     warnings = [setting.warning for setting in plan(before, after).settings if setting.warning]
     assert [warning in text for text in warnings] == ([True] if warning else [])
+
+
+@pytest.mark.parametrize("setting", ["per: shift", "by: [shift]", "per: day"])
+@pytest.mark.parametrize(
+    ("edit", "is_past"),
+    [
+        (('"14:00"', '"15:00"'), True),
+        (("early:", "morning:"), True),
+        (("2020-04-06", "2020-04-07"), True),
+        (("2020-04-06", "2020-04-06, 2999-01-01"), False),
+    ],
+)
+def test_a_plan_names_the_reports_that_an_edit_of_the_shifts_changes(tmp_path, setting, edit, is_past):
+    text = SHIFTS.replace("2026", "2020") + report_text(setting)
+    before, after = configured(tmp_path, text), configured(tmp_path, text.replace(*edit))
+    warnings = [setting.warning for setting in plan(before, after).settings if setting.warning]
+    assert ["has other shifts" in text for text in warnings] == [True] * (is_past and "shift" in setting)

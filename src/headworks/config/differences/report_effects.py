@@ -1,4 +1,4 @@
-"""Marks the edits of lists, selections, bands and prices that change what a report says about the past.
+"""Marks the edits of lists, selections, shifts, bands and prices that change what a report says about the past.
 
 Totals are computed on request from the current lists, so removing a meter removes it from January too. A dated edit
 changes only the periods after its date, and is marked too if that is in the past, because it may be mistyped.
@@ -7,19 +7,23 @@ changes only the periods after its date, and is marked too if that is in the pas
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, datetime, tzinfo
+from fnmatch import fnmatchcase
 from itertools import pairwise
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from headworks.connector_api.lists.dates import ALWAYS, COLUMNS, OPTION
+from headworks.connector_api.lists.device_lists import unpack
 from headworks.model.changes import SettingChange
-from headworks.model.history.reports import ReportSpec, ShiftSpec
+from headworks.model.history.reports import SHIFT, MeasureSpec, ReportSpec, ShiftSpec
 from headworks.model.label_selectors import read_label
 from headworks.model.signals.device_values import parse_zone
 from headworks.model.specs import PlatformSpec
+from headworks.model.stage.specs import without_topic_options
 from headworks.schedules.calendar import Calendar
 from headworks.signals.grouping import Grouping
 from headworks.signals.labels import topic_labels
@@ -44,33 +48,50 @@ def with_report_effects(changes: Iterable[SettingChange], old: PlatformSpec, new
     for report in new.reports:
         if (before := former.get(report.name)) is None or before.topic != report.topic:
             continue
-        for key, warning in _tariff_warnings(before, report, parse_zone(new.zone)):
-            prefix = f"reports.{report.name}.{key}"
-            for index in [index for index, change in enumerate(marked) if change.key.startswith(prefix)][:1]:
-                marked[index] = replace(marked[index], warning=f"the report {report.name} {warning}")
+        today = datetime.now(parse_zone(new.zone)).date()
+        for key, warning in _tariff_warnings(before, report, today):
+            _warn_at(marked, f"reports.{report.name}.{key}", f"the report {report.name} {warning}")
+        if _has_shifts(before) and _has_shifts(report) and _so_far(old.shifts, today) != _so_far(new.shifts, today):
+            _warn_at(
+                marked, "shifts", f"the report {report.name} has other shifts, which also apply to finished periods"
+            )
         if not (causes := _causes(marked, report, old, new)):
             continue
         shared = tuple(name for name in report.by if name in before.by)  # other groups have other rows anyway
         groupings = _grouping(old, replace(before, by=shared)), _grouping(new, replace(report, by=shared))
-        if effect := _effect(before, report, *groupings):
+        unmeasured = _unmeasured_keys(report, (old, new), groupings)
+        if effect := _effect(before, report, *groupings, unmeasured):
             of_key = (index for key in effect.keys[:1] for index in causes if f".{key}" in marked[index].key)
             index = next(of_key, causes[0])
-            warnings = marked[index].warning, _warning(report, effect, parse_zone(new.zone))
-            marked[index] = replace(marked[index], warning="; ".join(filter(None, warnings)))
+            marked[index] = _with_warning(marked[index], _warning(report, effect, parse_zone(new.zone)))
     return marked
 
 
-def _tariff_warnings(before: ReportSpec, after: ReportSpec, zone: tzinfo) -> Iterator[tuple[str, str]]:
+def _warn_at(changes: list[SettingChange], prefix: str, warning: str) -> None:
+    """Add a warning to the first change whose key has this prefix."""
+    for index in [index for index, change in enumerate(changes) if change.key.startswith(prefix)][:1]:
+        changes[index] = _with_warning(changes[index], warning)
+
+
+def _with_warning(change: SettingChange, warning: str) -> SettingChange:
+    return replace(change, warning="; ".join(filter(None, (change.warning, warning))))
+
+
+def _has_shifts(report: ReportSpec) -> bool:
+    return SHIFT in (report.per, *report.by)
+
+
+def _so_far(entries: Iterable[ShiftSpec], today: date) -> list[object]:
+    """Shifts or bands without their holidays in the future, which change nothing yet."""
+    return [
+        (replace(entry, days=Calendar(entry.days.weekdays)), {day for day in entry.days.exceptions if day < today})
+        for entry in entries
+    ]
+
+
+def _tariff_warnings(before: ReportSpec, after: ReportSpec, today: date) -> Iterator[tuple[str, str]]:
     """Each with the key that causes it. A holiday or a price in the future changes nothing yet."""
-    today = datetime.now(zone).date()
-
-    def so_far(bands: Iterable[ShiftSpec]) -> list[object]:
-        return [
-            (replace(band, days=Calendar(band.days.weekdays)), {day for day in band.days.exceptions if day < today})
-            for band in bands
-        ]
-
-    if before.bands and so_far(before.bands) != so_far(after.bands):
+    if before.bands and _so_far(before.bands, today) != _so_far(after.bands, today):
         yield "bands", "has other bands, which also apply to finished periods; to keep these, limit `days` to dates"
     former = {measure.name: measure.prices for measure in before.measures if measure.prices}
     for measure in (measure for measure in after.measures if measure.name in former):
@@ -93,14 +114,43 @@ def _grouping(platform: PlatformSpec, report: ReportSpec) -> Grouping:
     return Grouping(report, topic_labels(platform.units.values(), platform.topics.values(), report.topic))
 
 
-def _effect(before: ReportSpec, after: ReportSpec, old: Grouping, new: Grouping) -> _Effect | None:
+def _unmeasured_keys(report: ReportSpec, platforms: Iterable[PlatformSpec], groupings: Sequence[Grouping]) -> set[str]:
+    """The devices that share the report's topic, but to which none of its measures applies."""
+    fields = _polled_fields(platforms, report.topic)
+
+    def applies(measure: MeasureSpec, key: str) -> bool:
+        name = measure.expression.casefold()
+        lacks_field = key in fields and name.isidentifier() and name not in fields[key] and measure.kind != "count"
+        return not lacks_field and fnmatchcase(key, measure.key or "*")
+
+    known = {key for grouping in groupings for key in grouping.known}
+    expected = {key for grouping in groupings for key in grouping.listed}
+    return {key for key in known - expected if not any(applies(measure, key) for measure in report.read_measures)}
+
+
+def _polled_fields(platforms: Iterable[PlatformSpec], topic: str) -> dict[str, set[str]]:
+    """The fields of each listed device, in lower case, if its stage writes them to the topic unchanged."""
+    fields, transformed = defaultdict[str, set[str]](set), set[str]()
+    for stage in (unit.stage for platform in platforms for unit in platform.units.values() if unit.stage):
+        names = {name for name, _ in stage.fields} | {row["name"] for row in unpack(stage.tags)}
+        is_direct = topic in map(without_topic_options, stage.targets)
+        for row in (*unpack(stage.devices), *unpack(stage.dated_rows if stage.devices else "")):
+            if names and is_direct and not (stage.sql or stage.program or stage.plugin):
+                fields[row["name"]].update(map(str.casefold, (*names, *row, "quality")))
+            else:
+                transformed.add(row["name"])
+    return {key: names for key, names in fields.items() if key not in transformed}
+
+
+def _effect(before: ReportSpec, after: ReportSpec, old: Grouping, new: Grouping, ignored: set[str]) -> _Effect | None:
     def on_fields(report: ReportSpec, grouping: Grouping) -> set[str]:
         return {selector for selector in report.labels if read_label(selector).name in grouping.fields}
 
     selections = [(set(report.patterns), bool(report.patterns or report.listed)) for report in (before, after)]
     if selections[0] != selections[1] or on_fields(before, old) != on_fields(after, new):
         return _Effect(ALWAYS, [])
-    changed = {key: parts for key in sorted(old.known | new.known) if (parts := list(_changed_parts(key, old, new)))}
+    keys = sorted((old.known | new.known) - ignored)
+    changed = {key: parts for key in keys if (parts := list(_changed_parts(key, old, new)))}
     if not changed:
         return None
     start_ms = min(parts[0].start for parts in changed.values())
