@@ -50,6 +50,12 @@ class TopicLabels(NamedTuple):
         """The labels of a record. A list takes precedence over a field."""
         return _labels_in(record_fields, self.fields) | self.listed.get(key, {})
 
+    def last_listed(self, key: str) -> Labels:
+        """The labels that lists have for a key, or had when it was retired."""
+        if key in self.listed or key not in self.dated:
+            return self.listed.get(key, {})
+        return max(self.dated[key], key=lambda row: row.period.stop).labels
+
     def packed_for(self, selectors: Sequence[str]) -> str:
         """The part of the lists that a `RecordSelector` needs. Edits of other columns do not change it."""
         names = _names_in(selectors)

@@ -96,6 +96,12 @@ def test_a_stage_uses_its_current_rows_and_older_versions_refuse_the_dates(tmp_p
         assert required_format([configured(tmp_path, RETIRED, layout).spec])[0] == 8
 
 
+def test_a_retired_device_keeps_its_last_labels_for_searches(tmp_path):
+    spec = configured(tmp_path, MOVED.replace("9999-12-31", "2026-03-01"), "hosts").spec
+    labels = topic_labels(spec.units.values(), spec.topics.values(), "readings")
+    assert [labels.last_listed(key).get("hall") for key in ("m1", "m2", "m3")] == ["A", "B", None]
+
+
 def test_a_list_that_was_valid_without_dates_keeps_its_meaning(tmp_path):
     loaded = configured(tmp_path, RETIRED, option="")
     stage = loaded.spec.units["main/meters"].stage
@@ -151,6 +157,24 @@ def test_a_plan_names_the_finished_periods_that_change(tmp_path, layout, old, ne
         assert f"the report energy changes for {warning}" in text and "only platform settings" not in text
     else:
         assert planned.changed and "finished periods" not in text.lower()
+
+
+@pytest.mark.parametrize(
+    ("measure", "is_named"),
+    [
+        ('{increase: kwh, key: "pump*"}', False),
+        ('{increase: kwh, key: "m*"}', True),
+        ("{mean: celsius}", False),
+        ("{mean: KWH}", True),
+        ("{mean: kwh + celsius}", True),
+        ("{count: quality}", True),
+    ],
+)
+def test_a_plan_names_only_the_reports_that_measure_a_retired_meter(tmp_path, measure, is_named):
+    edit = "reports:", f"reports:\n  other: {{topic: readings, measures: {{x: {measure}}}}}"
+    old, new = (configured(tmp_path, rows, "hosts", edit=edit).spec for rows in (BEFORE, RETIRED))
+    warnings = " ".join(change.warning for change in plan(old, new).settings)
+    assert "the report energy changes" in warnings and ("the report other changes" in warnings) == is_named
 
 
 @pytest.mark.parametrize("setting", ["labels: hall=A", "labels: crew=1", 'keys: "m*"'])

@@ -1,4 +1,4 @@
-"""Lists the fields that each key has in the files of an archive.
+"""Lists the fields and labels that each key has in the files of an archive.
 
 A footer has the columns of a file, but not which keys use them. So each file is read once, and the result is kept in
 the query cache while the file has the same size and modification time. Most days have the same content.
@@ -25,11 +25,14 @@ from headworks.history.files.series_keys import series_keys
 from headworks.history.files.storage import Storage, StoredFile
 from headworks.model.signals.catalog import SignalType
 from headworks.model.signals.device_readings import DeviceUpdate, LatestRecord
+from headworks.model.signals.devices import Labels
 from headworks.signals.catalog import SIGNALS_MAX, CatalogField, type_of
+from headworks.signals.labels import label_text
 from headworks.signals.readings import readings_of
 
 _NO_SOURCE = DeviceUpdate("", 0, "", "", {}, [])
 _SeriesByField = dict[CatalogField, set[str]]
+_LastLabels = dict[str, dict[str, tuple[int, str]]]  # by series and name: the time and value of the last one
 
 
 class _Group(NamedTuple):
@@ -43,15 +46,18 @@ class _Stored(msgspec.Struct):
     series: list[str] = []
     contents: list[tuple[_Group, ...]] = []
     files: dict[str, int] = {}  # by `_identity`: the number of its content
+    labels: _LastLabels = {}
 
 
 class ArchiveContents:
     """`cached` is an earlier result of `encoded`. Series are named as in `history/files/series_keys.py`."""
 
-    def __init__(self, cached: bytes, *, per_node: bool) -> None:
-        stored, self._per_node = _Stored(), per_node
+    def __init__(self, cached: bytes, *, per_node: bool, label_names: Sequence[str] = ()) -> None:
+        self._per_node, self._label_names = per_node, label_names
+        stored = _Stored()
         with suppress(zlib.error, msgspec.DecodeError):
             stored = msgspec.msgpack.decode(zlib.decompress(cached), type=_Stored)
+        self._labels = stored.labels
         self._numbers = {series: number for number, series in enumerate(stored.series)}
         self._files = {identity: stored.contents[number] for identity, number in stored.files.items()}
         self._distinct = {content: content for content in self._files.values()}
@@ -60,7 +66,9 @@ class ArchiveContents:
         """The entry for the cache."""
         numbers = {content: number for number, content in enumerate(self._distinct)}
         files = {identity: numbers[content] for identity, content in self._files.items()}
-        return zlib.compress(msgspec.msgpack.encode(_Stored(list(self._numbers), list(numbers), files)), 1)
+        return zlib.compress(
+            msgspec.msgpack.encode(_Stored(list(self._numbers), list(numbers), files, self._labels)), 1
+        )
 
     def unread(self, files: Sequence[StoredFile]) -> list[StoredFile]:
         """Forget all files but these, and return those that need `read`, newest first."""
@@ -70,7 +78,7 @@ class ArchiveContents:
             self._distinct = {content: content for content in self._files.values()}
             used = _union(group.series for content in self._distinct for group in content)
             if used.bit_count() < len(self._numbers) / 2:  # most series have expired
-                self._numbers, self._files, self._distinct = {}, {}, {}
+                self._numbers, self._files, self._distinct, self._labels = {}, {}, {}, {}
         return [file for identity, file in reversed(listed.items()) if identity not in self._files]
 
     def read(self, storage: Storage, file: StoredFile) -> Iterator[None]:
@@ -80,7 +88,23 @@ class ArchiveContents:
         for field in sorted(by_field):
             by_series[frozenset(by_field[field])].append(field)
         content = tuple(_Group(self._bits(series), tuple(fields)) for series, fields in by_series.items())
+        if self._label_names:
+            yield from self._read_labels(storage, file)
         self._files[_identity(file)] = self._distinct.setdefault(content, content)
+
+    def _read_labels(self, storage: Storage, file: StoredFile) -> Iterator[None]:
+        with opened(storage, file) as reader:
+            columns = reader.schema_arrow.names
+            names = [name for name in self._label_names if name in columns[2:] and columns[:2] == ["key", "time"]]
+            origin = ["headers"] if self._per_node and "headers" in columns else []
+            for number in range(reader.metadata.num_row_groups if names else 0):
+                rows = reader.read_row_group(number, ["key", "time", *origin, *names], use_threads=False)
+                for name, series, time, value in _last_labels(rows, names, per_node=self._per_node):
+                    if series in self._numbers and (text := label_text(value)):
+                        labels = self._labels.setdefault(series, {})
+                        if name not in labels or time >= labels[name][0]:
+                            labels[name] = time, text
+                yield
 
     def _bits(self, series: Iterable[str]) -> bytes:
         bits = bytearray()
@@ -97,7 +121,8 @@ class ArchiveContents:
         for group in (group for content in self._distinct for group in content):
             for field in group.fields:
                 masks[field].add(group.series)
-        return FieldsOfSeries(list(self._numbers), {field: _union(series) for field, series in masks.items()})
+        labels = {series: {name: text for name, (_, text) in last.items()} for series, last in self._labels.items()}
+        return FieldsOfSeries(list(self._numbers), {field: _union(series) for field, series in masks.items()}, labels)
 
 
 class FieldsOfSeries(NamedTuple):
@@ -105,6 +130,7 @@ class FieldsOfSeries(NamedTuple):
 
     series: list[str]
     masks: dict[CatalogField, int]
+    labels: dict[str, Labels]  # by series
 
     def by_series(self) -> Generator[None, None, dict[str, dict[str, CatalogField]]]:
         """The fields of each series, by name. If a column was widened, its narrowest type counts."""
@@ -178,6 +204,16 @@ def _group_fields(
             nested = () if is_unit or text is None else _nested_fields(name, text)
             plain = CatalogField(name, types[name], (text or "")[:200] if is_unit else "")
             yield from ((field, keys) for field in nested or [plain])
+
+
+def _last_labels(rows: pa.Table, names: Sequence[str], *, per_node: bool) -> Iterator[tuple[str, str, int, object]]:
+    """The name, series, time and value of each series' last value in these columns."""
+    rows = rows.filter(rows["time"].is_valid()).sort_by("time")
+    series, times = series_keys(rows, per_node=per_node), rows["time"].cast(pa.int64())
+    for name in (name for name in names if not pa.types.is_null(rows[name].type)):
+        present = pa.table({"series": series, "time": times, "value": rows[name]}).filter(rows[name].is_valid())
+        last = present.group_by("series", use_threads=False).aggregate([("time", "last"), ("value", "last")])
+        yield from ((name, row["series"], row["time_last"], row["value_last"]) for row in last.to_pylist())
 
 
 def _documents(column: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:

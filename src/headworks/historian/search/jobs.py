@@ -25,6 +25,7 @@ from headworks.foundation.redact import Redactor
 from headworks.historian.queries.cache import QueryCache
 from headworks.history.archives import required_archive
 from headworks.model.signals.catalog import FoundSignals, SignalDetails, SignalQuery, SignalRef
+from headworks.model.signals.devices import Labels
 from headworks.model.specs import PlatformSpec
 from headworks.model.stage.specs import is_topic, without_topic_options
 from headworks.operations.applied_spec import applied_spec
@@ -84,11 +85,12 @@ class _TopicSignals:
         from headworks.historian.search.contents import ArchiveContents
         from headworks.history.files.row_groups import ANY_TIME
 
-        name = f"{self._topic} {archive.name} {self._labels.per_node}"
+        name = f"{self._topic} {archive.name} {self._labels.per_node} {self._labels.fields}"
         cache_key = f"signals-1-{blake2b(name.encode(), digest_size=12).hexdigest()}"
         if self._contents is None:
             with closing(QueryCache(self._home)) as cache:
-                self._contents = ArchiveContents(cache.get(cache_key) or b"", per_node=self._labels.per_node)
+                cached = cache.get(cache_key) or b""
+            self._contents = ArchiveContents(cached, per_node=self._labels.per_node, label_names=self._labels.fields)
         contents, started_at = self._contents, time.monotonic()
         try:
             with archive.snapshot(ANY_TIME) as snapshot:
@@ -118,15 +120,17 @@ class _TopicSignals:
 
         def described() -> Iterator[CatalogDevice]:
             for series, by_name in by_series.items():
-                device = self._device(record_key(series), origin_of(series), by_name)
+                device = self._device(record_key(series), origin_of(series), by_name, fields.labels.get(series, {}))
                 devices[device.key, device.node] = device
                 yield device
 
         self.catalog = yield from SignalCatalog.build(described())
         self._devices, self._shown = devices, fields
 
-    def _device(self, stored_key: str, node: str, by_name: Mapping[str, CatalogField]) -> CatalogDevice:
-        ((_, key, labels),) = redacted({stored_key: self._labels.listed.get(stored_key, {})}, self._redactor)
+    def _device(
+        self, stored_key: str, node: str, by_name: Mapping[str, CatalogField], in_rows: Labels
+    ) -> CatalogDevice:
+        ((_, key, labels),) = redacted({stored_key: in_rows | self._labels.last_listed(stored_key)}, self._redactor)
         fields = [
             CatalogField(self._redactor.known(name), type, self._redactor.known(unit) or self._units.get(name, ""))
             for name, type, unit in by_name.values()

@@ -19,10 +19,12 @@ from headworks.model.cluster.origin import NODE_HEADER
 from headworks.streams.log.record_batch import Record
 
 
-def write(directory: Path, number: int, readings: list[tuple[Any, ...]], group_rows: int = 100) -> Path:
+def write(
+    directory: Path, number: int, readings: list[tuple[Any, ...]], group_rows: int = 100, time_ms: int = 1000
+) -> Path:
     """Each reading is a key, a value and optionally a node."""
     records = [
-        Record(key.encode(), msgspec.json.encode(value), tuple((NODE_HEADER, name.encode()) for name in node), 1000)
+        Record(key.encode(), msgspec.json.encode(value), tuple((NODE_HEADER, name.encode()) for name in node), time_ms)
         for key, value, *node in readings
     ]
     path = directory / f"a-{number:09}.parquet"
@@ -88,3 +90,15 @@ def test_the_cache_follows_rewritten_and_expired_files(tmp_path: Path) -> None:
     write(tmp_path, 2, [("renamed", {"x": 1})])
     assert signals(tmp_path, contents) == {("renamed", "x", "number")}
     assert contents.fields().series == ["renamed"]
+
+
+@pytest.mark.parametrize("group_rows", [1, 100])
+def test_a_key_has_the_last_labels_of_its_rows(tmp_path: Path, group_rows: int) -> None:
+    first = [("oven", {"c": 1, "line": 1, "hall": "A"}), ("oven", {"c": 1, "line": 2}), ("oven", {"c": 1})]
+    write(tmp_path, 1, [*first, ("belt", {"c": 1, "line": 1}), ("fan", {"c": 1})], group_rows)
+    write(tmp_path, 2, [("belt", {"c": 1, "line": 3.0})], time_ms=2000)
+    write(tmp_path, 0, [("oven", {"c": 1, "line": 0})], time_ms=500)
+    contents = ArchiveContents(b"", per_node=False, label_names=("line", "hall", "absent"))
+    signals(tmp_path, contents)
+    expected = {"oven": {"line": "2", "hall": "A"}, "belt": {"line": "3"}}
+    assert contents.fields().labels == ArchiveContents(contents.encoded(), per_node=False).fields().labels == expected
