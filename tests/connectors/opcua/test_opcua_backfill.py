@@ -7,17 +7,21 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
 from asyncua import ua
 
+from headworks.connectors.lines.runtime.ledger import NOTE_ENTRIES_MAX
 from headworks.connectors.opcua.runtime import progress as progress_module
 from headworks.connectors.opcua.runtime.progress import Progress
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import StageSpec
 from headworks.records.event_order import HISTORICAL, STILL_CURRENT, order_ms
 from headworks.streams.log.record_batch import Record
+from support.cli import Site, site
+from support.node_topics import values
 from support.opcua import NAMESPACE, opcua_server, use_clock
 from support.opcua_reader import RUNTIME, threaded_relay
 from support.ports import free_port
@@ -268,3 +272,47 @@ def test_a_note_fits_into_offset_metadata() -> None:
     assert len(progress.note) < 3500 and not {" ", "/"} & set(progress.note)
     assert (len(restored.times_ms), restored.omitted_ms) == (300, 10**12 + 19_699)
     assert Progress.of_note("at=1") == Progress.of_note("history=1,2,3,4,abcde") == Progress()
+
+
+@pytest.mark.slow
+def test_a_restored_platform_resumes_its_server_and_files_where_the_backup_ends(plant: Plant, tmp_path: Path) -> None:
+    """So many files need a checkpoint beside the position, which the backup must have too."""
+    loggers = [tmp_path / f"logger{number}.log" for number in range(2 * NOTE_ENTRIES_MAX)]
+    server = f"opc.tcp://127.0.0.1:{plant.port}?namespace={NAMESPACE}&every=20ms&backfill=1h"
+    stages = f"""stages:
+  plc: {{from: "{server}", fields: {{a: s=a}}, to: changes}}
+  logs: {{from: "file:{tmp_path}/*.log", to: rows}}
+"""
+
+    def write(number: int) -> None:
+        plant.set("a", number)
+        for path in loggers:
+            with path.open("a") as file:
+                print(path.stem, number, sep=":", file=file)
+
+    def await_each_once(machine: Site, count: int) -> None:
+        def stored() -> tuple[list[Any], list[str]]:
+            lines = machine.hw("topic", "tail", "changes", "--from", "earliest", "--raw").good().out.splitlines()
+            return [json.loads(line)["value"] for line in lines], sorted(values(machine, "rows"))
+
+        rows = sorted(f"{path.stem}:{number}" for path in loggers for number in range(count))
+        wait_for(lambda: count - 1 in (found := stored())[0] and set(found[1]) >= set(rows), "the last readings")
+        assert stored() == (list(range(count)), rows)
+
+    with site() as lost, site() as restored:
+        write(0)
+        lost.up(stages)
+        await_each_once(lost, 1)
+        write(1)
+        await_each_once(lost, 2)
+        lost.hw("backup", backup := str(tmp_path / "backup.tar")).good()
+        write(2)
+        await_each_once(lost, 3)
+        lost.hw("down").good()
+        write(3)
+        restored.hw("restore", backup).good()
+        restored.hw("up", "--wait").good()
+        await_each_once(restored, 4)
+        write(4)
+        await_each_once(restored, 5)
+        assert "rows may be" not in " ".join(restored.hw("status").out.split())
