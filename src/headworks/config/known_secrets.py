@@ -28,7 +28,7 @@ from headworks.foundation.redact import Redactor
 from headworks.home import Layout
 from headworks.model.specs import PlatformSpec, UnitSpec
 
-CACHE_TTL_S = 10.0  # how long a secret that no run has received yet may go unnoticed
+CACHE_TTL_S = 10.0  # how long a configured secret that no run has received yet may go unnoticed
 
 
 class KnownSecrets:
@@ -39,19 +39,25 @@ class KnownSecrets:
         self._history = secret_history(str(home))
         self._read_lock = Lock()
         self._read_at = float("-inf")
-        self._revision: Revision = None
+        self._revision: tuple[Revision, int] = None, 0
         self.latest = Redactor(())
 
     @property
     def is_fresh(self) -> bool:
-        """Whether `latest` is valid. It expires as soon as a run receives a new secret."""
-        return time.monotonic() - self._read_at < CACHE_TTL_S and self._history.revision() == self._revision
+        """Whether `latest` is valid. It expires as soon as a secret is stored, or a run receives a new one."""
+        return time.monotonic() - self._read_at < CACHE_TTL_S and self._current_revision() == self._revision
+
+    def _current_revision(self) -> tuple[Revision, int]:
+        stored_ns = 0
+        with suppress(OSError):
+            stored_ns = (self._home / Layout.SECRETS).stat().st_mtime_ns
+        return self._history.revision(), stored_ns
 
     def redactor(self) -> Redactor:
         """Return an up-to-date redactor. This may read files, so call it in a thread."""
         with self._read_lock:
             if not self.is_fresh:
-                revision = self._history.revision()
+                revision = self._current_revision()
                 self.latest = load_redactor(self._home, self._units())
                 self._read_at, self._revision = time.monotonic(), revision
             return self.latest

@@ -64,16 +64,16 @@ class Redactor:
 
     def __init__(self, secrets: Iterable[str]) -> None:
         self.secrets = tuple(sorted({secret.encode(errors="replace").decode() for secret in secrets}))
-        self._forms = list({form for secret in self.secrets for form in _forms(secret)})
-        self._byte_forms = [form.encode() for form in self._forms]
+        self.forms = list({form for secret in self.secrets for form in _forms(secret)})  # with their encodings
+        self._byte_forms = [form.encode() for form in self.forms]
 
     def has_known(self, text: str) -> bool:
         """Whether the text contains a known secret."""
-        return any(form in text for form in self._forms)
+        return any(form in text for form in self.forms)
 
     def known(self, text: str) -> str:
         """Redact known secrets, without applying the patterns."""
-        return _replace(text, self._forms, MARK)
+        return _replace(text, self.forms, MARK)
 
     def known_bytes(self, data: bytes) -> bytes:
         """Redact known secrets in arbitrary bytes."""

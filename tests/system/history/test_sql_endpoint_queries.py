@@ -19,6 +19,7 @@ from headworks.historian.endpoint import pool
 from support.certificates import self_signed
 from support.cli import site
 from support.ports import free_port
+from support.secret_commands import set_secret
 from support.sql_endpoint import Endpoint, add_token, endpoint, is_listening
 from support.waiting import wait_for
 
@@ -111,6 +112,15 @@ def test_reports_and_resampled_signals_take_parameters(connection: Connection) -
     assert 119.25 in column(connection, "select highest from reports.levels where time::date = %s", start.date())
 
 
+def test_no_function_reveals_a_secret_in_a_reading(served: Endpoint, connection: Connection) -> None:
+    served.site.hw("topic", "produce", "mixed", "--key", "a-new.secret", '{"note": "it is a-new.secret"}').good()
+    revealing = "select upper(note) || reverse(key) from mixed where note is not null"
+    assert column(connection, revealing) == ["IT IS A-NEW.SECRETterces.wen-a"]
+    set_secret(served.site, "new", "a-new.secret")
+    assert column(connection, revealing) == ["IT IS ‹REDACTED››detcader‹"]
+    assert column(connection, "select count(*) from mixed where note like '%new%'") == [0]
+
+
 def test_warnings_and_errors_are_redacted(served: Endpoint, connection: Connection) -> None:
     served.site.hw("topic", "produce", "mixed", '{"opensesame": 1}', '{"opensesame": "unavailable"}').good()
     notices = list[str]()
@@ -173,6 +183,7 @@ def test_cancellation_and_timeouts_kill_the_worker(served: Endpoint, connection:
     connection.execute("set statement_timeout = '200ms'")
     with pytest.raises(errors.QueryCanceled, match=r"within 0\.2 seconds"):
         connection.execute(ENDLESS)
+    assert wait_for(lambda: column(connection, "select 1")) == [1], "the start of a worker must not count"
 
 
 def test_the_query_of_a_client_that_has_left_is_ended(served: Endpoint) -> None:

@@ -62,6 +62,7 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
         raise Refused("cannot run the query: the time range is empty", hint="set --from to a time before --until")
     with tempfile.TemporaryDirectory(prefix="hw-query-") as scratch, _admitted(cli, memory) as slot:
         catalog = tables.TableCatalog(cli.client, cli.message, Path(scratch), scan.Scan(period))
+        catalog.redactor = cli.redactor()
         for warning in warnings:
             catalog.warn(warning)
         consume = query_output.print_csv if as_csv else partial(query_output.show, cli)

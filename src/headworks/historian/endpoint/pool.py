@@ -30,6 +30,7 @@ DEADLINE_S = 60.0  # includes the wait for a worker
 RESULT_BYTES_MAX = 128 << 20
 SPOOLED_BYTES_MAX = 512 << 20  # of all connections
 IN_MEMORY_BYTES_MAX = 64 << 10  # of one result
+READY = b"!"  # the first byte from a worker
 JOB, ROWS, OUTCOME = b"J", b"R", b"O"  # the tags of the messages between the pool and a worker
 
 
@@ -98,11 +99,23 @@ class _Worker:
     def __init__(self, process: Process, scratch: str) -> None:
         self.process = process
         self.expiry: asyncio.TimerHandle | None = None
+        self._has_started = False
         self._cleanup = asyncio.create_task(self._clean_up(scratch))
 
     async def _clean_up(self, scratch: str) -> None:
         await self.process.wait()
         await asyncio.to_thread(shutil.rmtree, scratch, ignore_errors=True)
+
+    async def await_start(self, timeout: asyncio.Timeout) -> None:
+        """Suspend a query's timeout meanwhile. A short one would otherwise kill each new worker before it is ready."""
+        assert self.process.stdout is not None
+        if not self._has_started:
+            clock = asyncio.get_running_loop().time
+            remaining_s = (timeout.when() or 0) - clock()
+            timeout.reschedule(clock() + DEADLINE_S)
+            await self.process.stdout.readexactly(len(READY))
+            timeout.reschedule(clock() + remaining_s)
+            self._has_started = True
 
     async def run(self, job: Job, spool: Spool) -> Outcome:
         assert self.process.stdin is not None
@@ -141,19 +154,20 @@ class Pool:
         deadline_s = min(timeout_s or DEADLINE_S, DEADLINE_S)
         cause = "other queries kept all workers busy for"
         try:
-            async with asyncio.timeout(deadline_s), self._slots:
+            async with asyncio.timeout(deadline_s) as timeout, self._slots:
                 cause = "it did not finish within"
-                outcome = await self._run(job, spool)
+                outcome = await self._run(job, spool, timeout)
         except TimeoutError:
             text = f"cannot run the query: {cause} {deadline_s:g} seconds"
-            raise Error(text, hint="narrow the time range, or use `hw query`", sqlstate="57014") from None
+            raise Error(text, hint="narrow the time range", sqlstate="57014") from None
         if outcome.error is not None:
             raise from_dict(outcome.error)
         return outcome
 
-    async def _run(self, job: Job, spool: Spool) -> Outcome:
+    async def _run(self, job: Job, spool: Spool, timeout: asyncio.Timeout) -> Outcome:
         worker = await self._take()
         try:
+            await worker.await_start(timeout)
             outcome = await worker.run(job, spool)
         except BaseException as error:
             worker.kill()

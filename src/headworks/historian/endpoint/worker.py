@@ -79,6 +79,7 @@ class Worker:
         with tempfile.TemporaryDirectory(dir=self._scratch) as scratch:
             tables = TableCatalog(lambda: self._client, lambda *_: None, Path(scratch), scan)
             tables.has_stable_columns = True
+            tables.redactor = redactor
             rewrite = partial(dialect.rewrite, job, self._system_catalog, tables.warn)
             engine.run(
                 job.sql,
@@ -140,6 +141,8 @@ def main() -> None:
     os.dup2(2, 1)
     limits.restrict_process(engine.memory_bytes(MEMORY))
     worker = Worker(Path(sys.argv[1]), Path(sys.argv[2]), lambda rows: output.write(message(pool.ROWS, rows)))
+    output.write(pool.READY)
+    output.flush()
     while header := sys.stdin.buffer.read(HEADER.size):
         job = msgspec.msgpack.decode(sys.stdin.buffer.read(HEADER.unpack(header)[1] - 4), type=Job)
         output.write(message(pool.OUTCOME, msgspec.msgpack.encode(worker.run(job))))

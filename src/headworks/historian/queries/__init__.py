@@ -2,6 +2,7 @@
 
 engine.py      runs the statement
 scan.py        derives the needed columns from the statement, and narrowing.py the needed records
+redaction.py   hides secrets from restricted queries
 limits.py      bounds the queries of remote users
 tables.py      resolves table names, and provides each table as local Parquet files
 listing.py     lists the tables and their columns

@@ -20,10 +20,13 @@ from headworks.foundation.sizes import size
 from headworks.historian.queries.limits import QueryLimits, deadline
 from headworks.historian.queries.macros import expand_macros
 from headworks.historian.queries.narrowing import narrowed
+from headworks.historian.queries.redaction import redact_files
 from headworks.historian.queries.resampled import FUNCTION, replace_calls, request_of
 from headworks.historian.queries.scan import (
     ALL_TIME,
+    TableName,
     expressions,
+    may_read_files,
     select_of,
     statement_of,
     table_name,
@@ -31,7 +34,7 @@ from headworks.historian.queries.scan import (
     used_names,
 )
 from headworks.historian.queries.tables import Files, TableCatalog, stored_columns
-from headworks.historian.queries.time_zone import set_zone, zone_warning
+from headworks.historian.queries.time_zone import measure_elapsed_time, set_zone, zone_warning
 from headworks.history.files.parquet_columns import exact_type
 from headworks.model.signals.device_values import example
 from headworks.operations.platform_zone import PlatformZone
@@ -165,7 +168,12 @@ def _session(
             raise Error(message, hint=hint, code="out_of_memory") from error
         cause, _, detail = str(error).partition("\n")
         hints = catalog.hints[:1] if isinstance(error, duckdb.BinderException) else []
-        raise Refused(f"cannot run the query: {cause}", hint="\n".join([*hints, detail.strip()])) from error
+        raise Refused(f"cannot run the query: {cause}", hint="\n".join([*hints, _without_wrapper(detail)])) from error
+
+
+def _without_wrapper(detail: str) -> str:
+    """An error during execution quotes the statement that converts the result, which the user has not written."""
+    return re.sub(r"LINE 1: .*from query\(\?\).*\n *\^*", "", detail).strip()
 
 
 def _result(
@@ -201,6 +209,8 @@ def _result(
         for source in (source for table in tables for source in catalog.sources_of(*table)):
             guard(source)
     files = {table: catalog.files(*table) for table in tables}
+    if not (session and session.only_describes):
+        _redact(database, catalog, tree, files)
     views = [_create_view(database, catalog, *table, writers) for table, writers in files.items()]
     if guard is not None:
         paths = [quoted(str(path), "'") for writers in files.values() for path in chain(*writers)]
@@ -208,15 +218,18 @@ def _result(
         database.execute("set enable_external_access = false; set lock_configuration = true")
     relation = database.sql(sql)
     types: list[str] = [column.id for column in relation.types]
+    names = relation.columns
     if session is not None and session.only_describes:
-        return Result(relation.columns, types, iter(()), catalog.warnings)
+        return Result(names, types, iter(()), catalog.warnings)
     _warn_of_string_order(database, catalog, tree, views)
     if warning := zone_warning(database, tree, views, zone):
         catalog.warn(warning)
+    if measure_elapsed_time(database, tree, views):
+        sql = statement_of(database, tree)
     casts = [f"{'to_json' * (kind in NESTED)}(#{index})::varchar" for index, kind in enumerate(types, 1)]
     texts = database.execute(f"select {', '.join(casts)} from query(?)", [sql])
     rows = chain.from_iterable(iter(lambda: texts.fetchmany(FETCH_ROWS), []))
-    return Result(relation.columns, types, rows, catalog.warnings)
+    return Result(names, types, rows, catalog.warnings)
 
 
 @contextmanager
@@ -262,6 +275,22 @@ def table_references(node: Any, ctes: frozenset[str] = frozenset()) -> Iterator[
         yield from table_references([child for key, child in node.items() if key != "cte_map"], ctes)
 
 
+def _redact(
+    database: duckdb.DuckDBPyConnection, catalog: TableCatalog, tree: Any, files: dict[TableName, Files]
+) -> None:
+    if catalog.redactor is None:
+        return
+    reads_all = may_read_files(tree)
+    for table, writers in files.items():
+        where = "" if reads_all else _filter_of(catalog, table)
+        for paths in writers:
+            redact_files(database, paths, catalog.redactor, None if reads_all else catalog.used, where)
+
+
+def _filter_of(catalog: TableCatalog, table: TableName) -> str:
+    return "" if table in catalog.unfiltered else _where(catalog.scan_of(*table).period)
+
+
 def _create_view(
     database: duckdb.DuckDBPyConnection, catalog: TableCatalog, schema: str, name: str, writers: Files
 ) -> str:
@@ -280,7 +309,7 @@ def _create_view(
                 catalog.warn_mixed(name, column)
             casts[column] = "::varchar" if exact is None else f"::{_sql_type(exact)}"
     selects = []
-    where = "" if (schema, name) in catalog.unfiltered else _where(catalog.scan_of(schema, name).period)
+    where = _filter_of(catalog, (schema, name))
     for paths, relation in zip(writers, relations, strict=True):
         columns = ", ".join(
             f"{quoted(column)}{casts.get(column.lower(), '')} as {quoted(column)}"

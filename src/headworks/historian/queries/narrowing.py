@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 import duckdb
 
+from headworks.foundation.redact import MARK
 from headworks.historian.queries.scan import (
     ALL_TIME,
     Scan,
@@ -211,7 +212,7 @@ class _Walk:
         column = _named(columns, operand.get("column_names", ()))
         if column and column.field == "key" and len(values) <= KEYS_MAX and all(map(is_constant, values)):
             keys = tuple(_evaluate(self._database, value, _ONLY_STRINGS) for value in values)
-            if None not in keys:
+            if all(key is not None and MARK not in key for key in keys):  # a redacted key is not the stored one
                 yield from ((read, Scan(keys=keys)) for read in column.reads)
 
 

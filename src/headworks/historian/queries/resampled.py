@@ -69,6 +69,8 @@ def _arguments(database: duckdb.DuckDBPyConnection, function: Any) -> Arguments:
             arguments[name] = _value(database, name, expression)
         elif expression.get("function_name") == "list_value":  # whose elements may then differ in type
             arguments[name] = [_value(database, name, item["expression"]) for item in expression["arguments"]]
+        elif expression["type"] == "ARRAY_CONSTRUCTOR":  # as Superset writes a list
+            arguments[name] = [_value(database, name, item) for item in expression["children"]]
         else:
             arguments[name] = [_value(database, name, expression)]
     if not (arguments.get("topic") and arguments.get("signals")):

@@ -19,7 +19,8 @@ _STABLE_FUNCTIONS = {
 }
 _STABLE_KEYWORDS = (["current_timestamp"], ["current_date"])  # which are parsed as columns
 # Others, such as `query_table` and `duckdb_columns`, can read a table that they receive as a string, or the catalog.
-_INDEPENDENT_TABLE_FUNCTIONS = re.compile(r"unnest|range|generate_series|json_each|json_tree|read_\w+", re.IGNORECASE)
+_GENERATORS = ("unnest", "range", "generate_series", "json_each", "json_tree")
+_INDEPENDENT_TABLE_FUNCTIONS = re.compile("|".join((*_GENERATORS, r"read_\w+")), re.IGNORECASE)
 
 
 TableName = tuple[str, str]  # the schema may be empty
@@ -41,6 +42,12 @@ def table_name(node: Any) -> TableName:
 def may_read_any_table(tree: Any) -> bool:
     """Whether a statement can read a table without a reference to it."""
     return any(node.get("type") == "TABLE_FUNCTION" and _reads_unnamed_columns(node) for node in nodes(tree))
+
+
+def may_read_files(tree: Any) -> bool:
+    """Whether a statement can bypass the view of a table, and read all of its files."""
+    functions = (node["function"] for node in nodes(tree) if node.get("type") == "TABLE_FUNCTION")
+    return any(function.get("function_name", "").lower() not in _GENERATORS for function in functions)
 
 
 def used_names(tree: Any) -> set[str] | None:

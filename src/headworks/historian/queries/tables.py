@@ -15,6 +15,7 @@ import pyarrow.parquet as pq
 from headworks.client import Client
 from headworks.connector_api.registry import ARCHIVE_KINDS
 from headworks.errors import Corrupt, NotFound
+from headworks.foundation.redact import Redactor
 from headworks.foundation.sizes import pluralize
 from headworks.historian.exports.request import ExportRequest
 from headworks.historian.queries import platform_tables, resampled
@@ -32,6 +33,7 @@ from headworks.operations.listener import Reporter, ThrottledProgress
 from headworks.operations.topics.as_read import TopicReader
 from headworks.operations.topics.connection import connected
 from headworks.operations.topics.records import newest_records
+from headworks.roles import is_internal_topic
 from headworks.streams.client.interface import KafkaClient
 
 HISTORY = "history"  # the schema in which a topic includes its archive
@@ -52,6 +54,7 @@ class TableCatalog:
         self.may_omit_columns = True
         self.omitted = set[str]()  # the unused columns that a topic has not converted, case-folded
         self.narrowed = dict[TableName, Scan]()
+        self.redactor: Redactor | None = None  # for the input of a restricted query
         self.has_stable_columns = False  # whether a narrowed table also has the columns of the topic's newest records
         self.has_skipped_keys = False  # in a topic, so columns may be missing
         self.edition = 1  # the `version` of platform.yaml
@@ -118,7 +121,8 @@ class TableCatalog:
         platform = applied_spec(self._client())
         stages = archive_stages(platform, schema)
         if name not in stages:
-            hint = f"available tables: {', '.join(sorted({*topics, *stages})) or 'none'}"
+            listed = [topic for topic in topics if self.redactor is None or not is_internal_topic(topic)]
+            hint = f"available tables: {', '.join(sorted({*listed, *stages})) or 'none'}"
             hint += "" if stages else "; query an archive on the node of its stage"
             raise NotFound(f"cannot find the table {name}", hint=hint)
         archive = ParquetArchive(self._client().home, platform, stages[name], schema)

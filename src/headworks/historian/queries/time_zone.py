@@ -11,6 +11,7 @@ from typing import Any
 import duckdb
 
 from headworks.errors import Refused
+from headworks.historian.queries.macros import replace
 from headworks.historian.queries.scan import expressions, select_of, unqualified
 from headworks.operations.platform_zone import PlatformZone
 
@@ -27,6 +28,19 @@ _SHORT_PART = re.compile(r"epoch|(micro|milli)?sec(ond)?s?|min(ute)?s?|[mu]?s|m"
 _WITHOUT_OFFSET = re.compile(r"\s*\d{4}-\d\d?-\d\d?([ T][\d:.]+)?\s*")
 
 _BUCKET = "system.main.time_bucket"
+_TRUNCATED = "system.main.date_trunc(part, moment)"
+# In the hour that repeats, DuckDB truncates both times to the second 02:00, which is after the first 02:30.
+_TRUNCATION = (
+    f"(part, moment) as if(typeof(moment) = '{_INSTANT}' and {_TRUNCATED} > moment, "
+    f"{_TRUNCATED} - interval 1 hour, {_TRUNCATED})"
+)
+_ARE_INSTANTS = f"typeof($1) = '{_INSTANT}' and typeof($2) = '{_INSTANT}'"
+_IN_UTC = " - ".join(f"make_timestamp(epoch_us(try_cast({operand} as timestamptz)))" for operand in ("$1", "$2"))
+# Unlike CASE, `struct_extract` chooses when the statement is bound, so the two results may differ in type.
+_ELAPSED = (
+    f"struct_extract({{elapsed: if({_ARE_INSTANTS}, {_IN_UTC}, null), other: $1 - $2}}, "
+    f"if({_ARE_INSTANTS}, 'elapsed', 'other'))"
+)
 
 
 def set_zone(database: duckdb.DuckDBPyConnection, zone: PlatformZone) -> None:
@@ -39,6 +53,41 @@ def set_zone(database: duckdb.DuckDBPyConnection, zone: PlatformZone) -> None:
         raise Refused(message, hint="set `zone` to the name of a city, such as Europe/Berlin") from error
     if name != "UTC":
         database.execute(f"create macro time_bucket{', '.join(_bucket_overloads())}")
+        database.execute(f"create macro date_trunc{_TRUNCATION}; create macro datetrunc{_TRUNCATION}")
+
+
+def measure_elapsed_time(database: duckdb.DuckDBPyConnection, tree: Any, views: Sequence[str]) -> bool:
+    """Make the difference of two instants their elapsed time, and return whether the tree has changed.
+
+    DuckDB counts days on the local calendar. Across the change to winter time, 96 hours become "3 days 23:00:00", whose
+    `epoch` is 95 hours. The candidates are found by name, and the rewritten expression then tests their real types.
+    """
+    differences = [node for node in expressions(tree) if _function(node) == "-" and len([*_operands(node)]) == 2]
+    if not differences or database.execute("select current_setting('TimeZone')").fetchall() == [("UTC",)]:
+        return False
+    relations = [database.sql(f"from {view}") for view in views]
+    columns = (column for relation in relations for column in zip(relation.columns, relation.types, strict=True))
+    instants = {"now", "current_timestamp", "to_timestamp", *_INSTANT_TYPES}
+    instants.update(name.lower() for name, kind in columns if str(kind) == _INSTANT)
+    aliased = [(node["alias"].lower(), _names_in(node)) for node in expressions(tree) if node["alias"]]
+    while derived := {alias for alias, names in aliased if alias not in instants and names & instants}:
+        instants |= derived
+    chosen = list[Any]()
+    for node in reversed(differences):  # operands first; each rewrite copies them, so it must not nest
+        has_rewritten = any(part is other for part in expressions(node) for other in chosen)
+        if not has_rewritten and all(_names_in(operand) & instants for operand in _operands(node)):
+            chosen.append(node)
+    for node in chosen:
+        replace(database, node, _ELAPSED, *_operands(node))
+    return bool(chosen)
+
+
+def _names_in(expression: Any) -> set[str]:
+    """Of its columns, functions and types."""
+    return {
+        (node.get("column_names") or [_function(node) or node.get("type_name", "")])[-1].lower()
+        for node in expressions(expression)
+    }
 
 
 def _bucket_overloads() -> Iterator[str]:

@@ -157,3 +157,26 @@ def test_the_time_of_an_option_is_in_the_zone(text: str, expected: str) -> None:
     assert BERLIN.instant(text, now, warnings.append) == datetime.fromisoformat(expected).timestamp() and not warnings
     assert PlatformZone("Pacific/Chatham", 1).instant(text, now, warnings.append) == instant(text, now)
     assert len(warnings) == (not text.endswith(("Z", "h")))
+
+
+@pytest.mark.parametrize("zone", ["Europe/Berlin", "America/New_York", "Asia/Kolkata"])
+def test_the_repeated_hour_is_truncated_separately(query: Query, zone: str) -> None:
+    hours = "select date_trunc('hour', time), count(*) as n from t where time > '2026-03-01' group by 1"
+    assert query(f"select max(n) from ({hours})", PlatformZone(zone, 2))[0] == [("2",)]
+
+
+@pytest.mark.parametrize(
+    ("sql", "expected"),
+    [
+        ("select epoch(max(time) - min(time)) / 3600 from autumn", "97.0"),
+        ("select b - a from (select min(time) as a, max(time) as b from autumn)", "4 days 01:00:00"),
+        ("select max(gap) from (select time - lag(time, 96) over (order by time) as gap from autumn)", "2 days"),
+        ("select max(time::date) - min(time::date) from autumn", "4"),
+        ("select max(time::timestamp) - min(time::timestamp) from autumn", "4 days"),
+        ("select max(epoch(time)) - min(epoch(time)) - 1 from autumn", "349199.0"),
+        ("select date_trunc('day', max(time)) - date_trunc('day', min(day)) from autumn", "4 days"),
+    ],
+)
+def test_a_difference_of_instants_is_their_elapsed_time(query: Query, sql: str, expected: str) -> None:
+    autumn = "with autumn as (from t where time between '2026-10-23 12:00' and '2026-10-27 12:00')"
+    assert query(f"{autumn} {sql}", BERLIN)[0] == [(expected,)]

@@ -90,3 +90,8 @@ def test_invalid_calls_are_refused(query, arguments, message):
 def test_a_viewer_cannot_resample_an_internal_topic(query, arguments):
     with pytest.raises(Denied):
         query(f"from resample({arguments}, since := '1d')")
+
+
+def test_signals_may_be_an_array(query):
+    _, (request,) = query("from resample('t', array['a.v'], since := '1d')")
+    assert request.signals == (ExportedSignal("t", "a", "v"),)

@@ -1,0 +1,62 @@
+"""Redacts the input of a restricted query. Redacting only its result would let `upper(message)` reveal a secret.
+
+The secrets never become part of a view or a table, where the query could read them. Instead, the rare file that has one
+is replaced with a redacted copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence, Set
+from pathlib import Path
+
+import duckdb
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from headworks.foundation.redact import Redactor
+from headworks.history.database import identifier
+
+PREFIX_CHARS = 24  # of a secret, which suffice to find the candidates
+
+
+def redact_files(
+    database: duckdb.DuckDBPyConnection, paths: Sequence[Path], redactor: Redactor, used: Set[str] | None, where: str
+) -> None:
+    """The paths are links or copies in a scratch directory. Only the `used` columns and the rows of `where` count."""
+    relation = database.read_parquet([*map(str, paths)], union_by_name=True, hive_partitioning=False)
+    columns = zip(relation.columns, relation.types, strict=True)
+    texts = [name for name, kind in columns if kind.id == "varchar" and (used is None or name.casefold() in used)]
+    if not (texts and redactor.forms):
+        return
+    pattern = "|".join(dict.fromkeys(_literal(form[:PREFIX_CHARS]) for form in redactor.forms))
+    matches = " or ".join(f"regexp_matches({identifier(name)}, $pattern)" for name in texts)
+    source = "read_parquet($paths, union_by_name=1, hive_partitioning=0, filename='headworks.file')"
+    query = f'select distinct "headworks.file" from (from {source} {where}) where {matches}'
+    try:
+        found = database.execute(query, {"paths": [*map(str, paths)], "pattern": pattern}).fetchall()
+    except duckdb.Error as error:  # whose message may quote the pattern
+        raise type(error)(redactor.known(str(error).partition(pattern[:PREFIX_CHARS])[0])) from None
+    for (path,) in found:
+        _replace_with_copy(Path(path), redactor)
+
+
+def _literal(text: str) -> str:
+    return "".join(character if character.isalnum() else f"\\x{{{ord(character):x}}}" for character in text)
+
+
+def _replace_with_copy(path: Path, redactor: Redactor) -> None:
+    copy = path.with_suffix(".redacted")
+    with pq.ParquetFile(path) as original, pq.ParquetWriter(copy, original.schema_arrow) as writer:
+        for batch in original.iter_batches(use_threads=False):
+            columns = [
+                _redacted(column, redactor) if column.type == pa.string() else column for column in batch.columns
+            ]
+            writer.write_batch(pa.record_batch(columns, schema=batch.schema))
+    copy.replace(path)
+
+
+def _redacted(column: pa.Array, redactor: Redactor) -> pa.Array:
+    distinct = pc.unique(column)
+    texts = [redactor.known(text) if text and redactor.has_known(text) else text for text in distinct.to_pylist()]
+    return pa.array(texts, pa.string()).take(pc.index_in(column, distinct, skip_nulls=False))
