@@ -33,7 +33,7 @@ class ClientReader(asyncio.StreamReader):
         self.has_ended = True
         super().feed_eof()
 
-    def set_exception(self, exc: BaseException) -> None:
+    def set_exception(self, exc: Exception) -> None:
         self.has_ended = True
         super().set_exception(exc)
 

@@ -218,9 +218,8 @@ def _result(
         database.execute("set enable_external_access = false; set lock_configuration = true")
     relation = database.sql(sql)
     types: list[str] = [column.id for column in relation.types]
-    names = relation.columns
     if session is not None and session.only_describes:
-        return Result(names, types, iter(()), catalog.warnings)
+        return Result(relation.columns, types, iter(()), catalog.warnings)
     _warn_of_string_order(database, catalog, tree, views)
     if warning := zone_warning(database, tree, views, zone):
         catalog.warn(warning)
@@ -229,7 +228,7 @@ def _result(
     casts = [f"{'to_json' * (kind in NESTED)}(#{index})::varchar" for index, kind in enumerate(types, 1)]
     texts = database.execute(f"select {', '.join(casts)} from query(?)", [sql])
     rows = chain.from_iterable(iter(lambda: texts.fetchmany(FETCH_ROWS), []))
-    return Result(names, types, rows, catalog.warnings)
+    return Result(relation.columns, types, rows, catalog.warnings)
 
 
 @contextmanager
