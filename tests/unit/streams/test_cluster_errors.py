@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 from confluent_kafka import KafkaError
 
-from headworks.errors import Denied
+from headworks.errors import Denied, Unavailable
+from headworks.streams.kafka import client
+from headworks.streams.kafka.connection import ClusterConnection
 from headworks.streams.kafka.errors import Reports
+from headworks.streams.kafka.handles import make
 
 NODE = "sasl_ssl://k1:9093/bootstrap: "
 
@@ -42,3 +47,23 @@ def test_an_unavailable_node_is_retryable() -> None:
     assert reports.away == "cannot reach the broker at k1:9093: connection refused"
     reports.clear()
     assert reports.away == ""
+
+
+def test_a_client_connects_to_all_brokers_only_after_a_stall(monkeypatch: pytest.MonkeyPatch) -> None:
+    are_sparse = list[bool]()
+
+    def recording_make(kind: type[object], settings: dict[str, object]) -> object:
+        are_sparse.append(bool(settings["enable.sparse.connections"]))
+        return make(kind, settings)
+
+    monkeypatch.setattr(client, "make", recording_make)
+    monkeypatch.setattr(client, "REQUEST_TIMEOUT_S", 0.2)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        cluster = client.ClusterClient(ClusterConnection((f"127.0.0.1:{silent.getsockname()[1]}",)))
+        for stall_s, all_connected_s in ((300, 300), (0, 300), (0, 300), (0, 300), (0, 0)):
+            monkeypatch.setattr(client, "STALL_S", stall_s)
+            monkeypatch.setattr(client, "ALL_CONNECTED_S", all_connected_s)
+            with pytest.raises(Unavailable):
+                cluster.reach()
+        cluster.close()
+    assert are_sparse == [True, False, True]

@@ -14,6 +14,7 @@ from concurrent.futures import Future
 from concurrent.futures import wait as wait_for
 from contextlib import suppress
 from functools import cached_property
+from math import inf
 from pathlib import Path
 from typing import Any, Self, TypeVar
 from uuid import UUID
@@ -66,6 +67,9 @@ DOWN_S, ALREADY_DOWN_S = 0.3, 2.0  # grace period once all brokers are down: dur
 # requests therefore get its maximum timeout, and `_result` enforces the deadline instead.
 TIMEOUT_S_MAX = 3600.0
 TICK_S = 0.02
+# A request busy-loops in librdkafka while the broker that it needs is down, unless the client connects to all brokers.
+# That costs traffic on a metered link, so it lasts only for a while after a request has stalled.
+STALL_S, ALL_CONNECTED_S = 5.0, 300.0
 MIN_INSYNC_REPLICAS = "min.insync.replicas"
 PROPAGATION_S = 0.1  # the usual time for a new topic to reach all brokers
 COMMON = {  # settings of every client, merged with those of the connection
@@ -92,6 +96,8 @@ class ClusterClient:
         self.id, self.node_ids = "", tuple[int, ...]()
         self._reports = Reports()
         self._admin_client: AdminClient | None = None
+        self._stalled_at = -inf
+        self._connects_to_all = False
         self._nodes = tuple[str, ...]()  # HOST:PORT, as advertised by the cluster
         self._fetcher, self._follower = (
             Fetcher(self, slow_link=is_address or connection.is_from_edge),
@@ -131,20 +137,24 @@ class ClusterClient:
         if self._admin_client is None:
             self._reports = Reports()
             servers = ",".join(dict.fromkeys((*self.connection.servers, *self._nodes)))  # the seeds may be down
-            self._admin_client = make(OurAdmin, {**self.settings(self._reports), SERVERS: servers, "log_level": 6})
+            own = {SERVERS: servers, "log_level": 6, "enable.sparse.connections": not self._connects_to_all}
+            self._admin_client = make(OurAdmin, {**self.settings(self._reports), **own})
         return self._admin_client
 
     def _result(self, future: Future[Any], action: str) -> Any:
         """Wait for a response, failing fast if no broker is reachable. `action` completes "cannot …"."""
         self._admin.poll(0)
         down_s = ALREADY_DOWN_S if self._reports.is_down else DOWN_S  # brokers close idle connections
-        until, down_until = time.monotonic() + REQUEST_TIMEOUT_S, 0.0
+        started_at = time.monotonic()
+        until, down_until = started_at + REQUEST_TIMEOUT_S, 0.0
         while not future.done():
             self._admin.poll(0)
             self._reports.check()
             now = time.monotonic()
             if self._reports.is_down:
                 down_until = down_until or now + down_s
+            elif now - started_at > STALL_S:
+                self._stalled_at = now
             if now > until or (down_until and now > down_until):
                 raise Unavailable(self._reports.away or f"cannot {action}: the request timed out", code="broker_away")
             wait_for([future], TICK_S)
@@ -166,6 +176,9 @@ class ClusterClient:
 
     def reach(self) -> None:
         """Refresh the cluster's id and brokers. Raise `Unavailable` if unreachable, or `Denied` if login fails."""
+        has_stalled = time.monotonic() - self._stalled_at < ALL_CONNECTED_S
+        if has_stalled != self._connects_to_all:
+            self._connects_to_all, self._admin_client = has_stalled, None
         description = self._result(self._admin.describe_cluster(request_timeout=REQUEST_TIMEOUT_S), "reach the cluster")
         self.id = self._former_ids.get(description.cluster_id, description.cluster_id or "")
         self.node_ids = tuple(node.id for node in description.nodes)
