@@ -160,6 +160,7 @@ nav:
       - reference/databases.md
       - reference/archives.md
       - reference/signals.md
+      - reference/reports.md
       - reference/rules.md
       - reference/command-line.md
       - reference/remote.md

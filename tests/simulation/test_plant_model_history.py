@@ -125,6 +125,23 @@ def test_bands_costs_and_peaks_are_true_or_marked():
     assert min(trusted[measure.name] for measure in BILLED) > len(plants) / 3
 
 
+@pytest.mark.parametrize(("per", "billed_rows"), [("1m", 0), ("8m", 2), ("total", 1)])
+def test_a_bill_does_not_depend_on_the_requested_periods(per, billed_rows):
+    """The report declares periods of 4 minutes."""
+    plants = [generate(seed, DURATION_S) for seed in SEEDS[:12]]
+    records = [record_of(plant, item) for plant in plants for item in plant.records if item.stored_s <= DURATION_S]
+    sources = [source for plant in plants for source in Collector(plant).run_until(DURATION_S)]
+    bill = MeasureSpec("bill", "formula", "cost + 10 * peak + 25", 0.0, total="sum")
+    report = ReportSpec("r", "r", TOPIC, (*BILLED, bill), per="4m", by=(), bands=BANDS)
+    declared = objects(result_of(report, records, sources, 0, 960).cells)
+    result = result_of(replace(report, per=per), records, sources, 0, 960, declared_per="4m")
+    billed = [row for row in objects(result.cells) if row["bill"] is not None]
+    assert len(billed) == billed_rows
+    for row in billed + objects(result.totals):
+        parts = [part["bill"] for part in declared if row["time"] <= part["time"] < row["until"]]
+        assert row["bill"] == pytest.approx(sum(parts))
+
+
 def assert_billed(plant, starts_s, cell, name):
     def load(start_s, length_s):
         """The plant's true area, and its sampling error."""

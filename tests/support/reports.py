@@ -58,13 +58,14 @@ def computed(history, report, start_ms, end_ms, *, cache=None, gaps=(), now_ms=N
     return ComputedReport(report, calendar, range(starts[0], starts[-1]), finished(steps))
 
 
-def of_rows(rows, report, span, scratch, *, calendar=None, gaps=(), now_ms=None, sources=()):
+def of_rows(rows, report, span, scratch, *, calendar=None, gaps=(), now_ms=None, sources=(), **options):
     """The result for rows in memory, which needs no broker."""
     calendar = calendar or Calendar(BERLIN, SHIFTS, report.day_starts_minute)
     pq.write_table(table_of(rows), path := scratch / "rows.parquet")
     source = History(StoredDays(None, [path], ANY_TIME), gaps, TopicLabels(), None, sources=sources)
     starts = calendar.starts(report.per, span)
-    return finished(compute(report, calendar, starts, source, now_ms=now_ms or local("2027-01-01"), scratch=scratch))
+    now_ms = now_ms or local("2027-01-01")
+    return finished(compute(report, calendar, starts, source, now_ms=now_ms, scratch=scratch, **options))
 
 
 def objects(table):

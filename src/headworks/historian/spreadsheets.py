@@ -26,6 +26,9 @@ STEP_CELLS = 20_000
 ESCAPED_TEXTS_MAX = 4096
 WIDTH_MIN, WIDTH_MAX = 12, 60  # in characters
 PORTRAIT_COLUMNS_MAX = 8
+PRINTED_WIDTH_MIN, PRINTED_WIDTH_MAX, PADDING = 8, 30, 3  # of a column, whose longer texts wrap
+PORTRAIT_WIDTH, PAGE_WIDTH_MAX = 95, 215  # of a table; a wider one would shrink to less than 7 points
+MARGIN_INCHES = 0.4
 MARKED = {"italic": True, "bg_color": "#FFF2CC"}
 _ALIGNED: dict[str, dict[str, Any]] = {  # the indent leaves room for the button of a filter
     "": {},
@@ -109,20 +112,20 @@ class Workbook:
         *,
         printed_columns: int = 0,
     ) -> Iterator[str]:
-        """Add a sheet with `count` rows below their headings. Its first `printed_columns` are printed one page wide."""
+        """Add a sheet with `count` rows below their headings. Only its first `printed_columns` are printed."""
         book, step_rows = self._book, max(1, STEP_CELLS // len(columns))
         sheet = book.add_worksheet(name)
         styles = []  # of each column: the usual one, that of a marked value, and the test that tells them apart
-        for index, column in enumerate(columns):
-            style = {"num_format": column.number_format, "text_wrap": column.width > WIDTH_MAX} | _ALIGNED[column.align]
-            bold = book.add_format({"bold": True, "bottom": 1} | _ALIGNED[column.align])
-            styles.append((book.add_format(style), book.add_format(style | MARKED), column.is_marked))
-            sheet.set_column(index, index, min(max(WIDTH_MIN, len(column.heading), column.width) + 3, WIDTH_MAX))
-            sheet.write_string(0, index, literal(column.heading), bold)
+        widths = [_printed_width(column) if printed_columns else _width(column) for column in columns]
         if printed_columns:
-            self.fit_to_page(sheet, is_landscape=printed_columns > PORTRAIT_COLUMNS_MAX)
-            sheet.print_area(0, 0, count, printed_columns - 1)
-            sheet.repeat_rows(0)
+            self._set_up_printing(sheet, columns[:printed_columns], widths[:printed_columns], count)
+        for index, (column, width) in enumerate(zip(columns, widths, strict=True)):
+            style = {"num_format": column.number_format, "text_wrap": column.width + PADDING > width}
+            style |= _ALIGNED[column.align] | ({"valign": "top"} if printed_columns else {})
+            bold = {"bold": True, "bottom": 1, "text_wrap": bool(printed_columns)} | _ALIGNED[column.align]
+            styles.append((book.add_format(style), book.add_format(style | MARKED), column.is_marked))
+            sheet.set_column(index, index, width)
+            sheet.write_string(0, index, literal(column.heading), book.add_format(bold))
         sheet.freeze_panes(1, 0)
         sheet.autofilter(0, 0, count, len(columns) - 1)
         for line, row in enumerate(rows, 1):
@@ -139,6 +142,16 @@ class Workbook:
             if line % step_rows == 0:
                 yield f"writing row {line:,} of {count:,}"
 
+    def _set_up_printing(self, sheet: Any, columns: Sequence[SheetColumn], widths: Sequence[int], count: int) -> None:
+        """A table that is too wide for one page continues on further ones, which repeat its first column."""
+        self.fit_to_page(sheet, is_landscape=sum(widths) > PORTRAIT_WIDTH)
+        sheet.set_margins(left=MARGIN_INCHES, right=MARGIN_INCHES)
+        sheet.print_area(0, 0, count, len(columns) - 1)
+        sheet.repeat_rows(0)
+        if (pages := math.ceil(sum(widths) / PAGE_WIDTH_MAX)) > 1:
+            sheet.fit_to_pages(pages, 0)
+            sheet.repeat_columns(0)
+
     def add_facts(self, facts: Iterable[tuple[str, str]]) -> None:
         """Add the sheet that describes the others."""
         sheet, bold = self._book.add_worksheet("About"), self._book.add_format({"bold": True})
@@ -148,6 +161,16 @@ class Workbook:
         for line, (name, text) in enumerate(facts):
             sheet.write_string(line, 0, literal(name), bold)
             sheet.write_string(line, 1, literal(text))
+
+
+def _width(column: SheetColumn) -> int:
+    return min(max(WIDTH_MIN, len(column.heading), column.width) + PADDING, WIDTH_MAX)
+
+
+def _printed_width(column: SheetColumn) -> int:
+    """The heading wraps between its words."""
+    longest_word = max(map(len, column.heading.split()), default=0)
+    return min(max(PRINTED_WIDTH_MIN, longest_word + 1, column.width), PRINTED_WIDTH_MAX) + PADDING
 
 
 def literal(text: str) -> str:

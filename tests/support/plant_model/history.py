@@ -174,10 +174,11 @@ def cells_by_key(records, sources, measures, until_s, edition=2):
     return cells
 
 
-def result_of(report, records, sources, from_s, until_s, *, edition=2, shifts=()):
+def result_of(report, records, sources, from_s, until_s, *, edition=2, shifts=(), **options):
     calendar = Calendar(UTC, shifts, report.day_starts_minute)
     starts = calendar.starts(report.per, range(epoch_ms(from_s), epoch_ms(until_s)))
     with tempfile.TemporaryDirectory() as scratch:
         pq.write_table(Columns(pa.schema([]), edition).table(records), path := Path(scratch, "records"))
         history = History(StoredDays(None, [path], ANY_TIME), [], TopicLabels(), None, sources=sources)
-        return finished(compute(report, calendar, starts, history, now_ms=epoch_ms(until_s), scratch=Path(scratch)))
+        steps = compute(report, calendar, starts, history, now_ms=epoch_ms(until_s), scratch=Path(scratch), **options)
+        return finished(steps)

@@ -12,11 +12,15 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from headworks.config import ConfigError
 from headworks.config.planning import plan
 from headworks.config.required_format import required_format
 from headworks.errors import Refused
+from headworks.historian.reports.descriptions import definitions
 from headworks.historian.reports.ranges import calendar_of
 from headworks.history.reports.periods import Calendar
+from headworks.model.signals.spans import CollectingSource, Enrolment, Span
+from headworks.model.signals.validity import Timing
 from support.config import loaded_from
 from support.reports import BERLIN, DAY, HOUR, MINUTE, local, measure, objects, of_rows, report_of
 
@@ -93,7 +97,8 @@ def expected_bill(times_ms, loads, span, *, by_month):
 
 @pytest.mark.parametrize("source", SOURCES)
 def test_the_manuals_bill_equals_the_oracle(tmp_path, source):
-    spec = configured(tmp_path, the_manuals_bill().replace("{increase: kwh", SOURCES[source]))
+    by_band = re.sub(r" +bill: {formula.*", "", the_manuals_bill()).replace("by: []", "by: band")
+    spec = configured(tmp_path, by_band.replace("{increase: kwh", SOURCES[source]))
     span = range(local("2026-03-01"), local("2026-05-01"))
     times_ms = range(span.start - HOUR, span.stop + HOUR, STEP)
     loads = plant_loads(times_ms)
@@ -107,6 +112,113 @@ def test_the_manuals_bill_equals_the_oracle(tmp_path, source):
             *numbers, time_ms = expected[wall(row["time"]).month if by_month else 0, row["band"]]
             assert [row["kwh"], row["cost"], row["demand"]] == pytest.approx(numbers, rel=1e-9)
             assert (row["demand_time"], row["coverage"], row["notes"]) == (time_ms, 1, "")
+
+
+@pytest.mark.parametrize(
+    ("per", "start", "rows", "total"),
+    [
+        ("month", "2026-03-01", [[3], [4]], [3, 4]),
+        ("day", "2026-03-01", [None] * 61, [3, 4]),
+        ("total", "2026-03-01", [[3, 4]], [3, 4]),
+        ("day", "2026-04-29", [None] * 2, None),
+    ],
+)
+def test_the_manuals_charges_count_once_a_month(tmp_path, per, start, rows, total):
+    (report,) = configured(tmp_path, the_manuals_bill().replace("{increase: kwh", SOURCES["power on change"])).reports
+    months = range(local("2026-03-01"), local("2026-05-01"))
+    times_ms = range(months.start - HOUR, months.stop + HOUR, STEP)
+    loads = plant_loads(times_ms)
+    readings = [row for key, values in loads.items() for row in readings_of("power on change", key, times_ms, values)]
+    bands = expected_bill(times_ms, loads, months, by_month=True)
+
+    def bill(month):
+        _, costs, peaks, _ = zip(bands[month, "peak"], bands[month, "off-peak"], strict=True)
+        return sum(costs) + 10 * max(peaks) + 25
+
+    span, options = range(local(start), months.stop), {"declared_per": "month", "with_overviews": True}
+    result = of_rows(readings, replace(report, per=per), span, tmp_path, **options)
+    actual = [row for table in (result.cells, result.totals, result.overviews[0].total) for row in objects(table)]
+    for row, billed in zip(actual, [*rows, total, total], strict=True):
+        expected = (pytest.approx(sum(map(bill, billed))), "") if billed else (None, "bill: only per month")
+        assert (row["bill"], row["notes"], row["coverage"]) == (*expected, 1)
+    assert not result.warnings
+
+
+def test_the_bill_of_a_running_month_is_compared_in_its_own_periods(tmp_path):
+    text = report_text("per: month", "bill: {formula: kwh + 25, total: sum}, before: {previous: bill}")
+    report = replace(configured(tmp_path, text).reports[0], per="day")
+    rows = [{"key": "a", "time": local("2026-01-01"), "kw": 1.0}]
+    april = range(local("2026-04-01"), local("2026-05-01"))
+    for now_ms, bills in ((april.stop + DAY, (745, 768)), (april.start + 30 * HOUR, (55, 55))):
+        result = of_rows(rows, report, april, tmp_path, now_ms=now_ms, declared_per="month")
+        assert [(row["bill"], row["before"]) for row in objects(result.totals)] == [bills]
+        assert {(row["bill"], row["before"]) for row in objects(result.cells)} == {(None, None)}
+
+
+@pytest.mark.parametrize("split", ["band", "shift"])
+@pytest.mark.parametrize("formula", ["kwh + 25", "10 * demand", "greatest(kwh, 100)", "2 * fee"])
+def test_a_charge_for_each_band_or_shift_is_refused(tmp_path, split, formula):
+    measures = "demand: {peak: kw, over: 15m}, fee: {formula: kwh + 1, total: formula}, spot: {mean: price}, "
+    text = SHIFTS + report_text(f'by: {split}, bands: {{a: "06:00"}}', measures + 'bill: {formula: "F", total: sum}')
+    configured(tmp_path, text.replace('"F"', '"greatest(kwh, 0) * (spot + 0.05)"'))
+    with pytest.raises(ConfigError) as raised:
+        configured(tmp_path, text.replace('"F"', f'"{formula}"'))
+    assert f"once for each {split}" in raised.value.render()
+
+
+def test_the_workbook_describes_a_bill(tmp_path):
+    (report,) = configured(tmp_path, the_manuals_bill()).reports
+    assert list(definitions(report, Calendar(BERLIN), range(local("2026-04-01"), local("2026-04-04")))) == [
+        ("kwh", "increase: kwh"),
+        ("cost", "cost: the increase of kwh, multiplied by the price of its time"),
+        ("Price of cost", "from 2026-01-01 00:00: peak 0.32, off-peak 0.21"),
+        ("demand", "peak: the highest mean rate of the increase of kwh in fixed intervals of 15 min"),
+        ("bill", "formula: cost + 10 * demand + 25; its total is the sum of its periods and groups"),
+        ("Band peak", "08:00 to 20:00; Mo, Tu, We, Th, Fr; except 2026-04-03"),
+        ("Band off-peak", "all remaining time"),
+    ]
+
+
+def sampled(tmp_path, text, interval_ms, offset_ms=0):
+    """Two days of 40 kW, as a counter and as totals."""
+    spec, hours = configured(tmp_path, SHIFTS + text), interval_ms / HOUR
+    times_ms = range(MONDAY - 2 * DAY + offset_ms, MONDAY + 4 * DAY, interval_ms)
+    rows = [{"key": "a", "time": at, "n": 1e4 + 40 * hours * step, "q": 40 * hours} for step, at in enumerate(times_ms)]
+    enrolment = Enrolment(0, Timing("sampled", interval_ms / 1000, interval_ms / 450), ["a"])
+    source = CollectingSource("s", {"readings": "copied"}, [Span(times_ms[0], times_ms[-1], "none")], [enrolment])
+    options = {"calendar": calendar_of(spec, spec.reports[0]), "sources": [source]}
+    return of_rows(rows, spec.reports[0], range(MONDAY, MONDAY + 2 * DAY), tmp_path, **options).cells
+
+
+@pytest.mark.parametrize(
+    ("settings", "measures", "interval_ms", "offset_ms", "is_guess"),
+    [
+        ("by: band", "x: {increase: n}", DAY, 0, True),
+        ("by: band", "x: {increase: n}", 12 * HOUR, 0, True),
+        ("by: band", "x: {increase: n, resets: true}", DAY, 0, True),
+        ("by: band", "x: {sum: q, hold: 2d}", DAY, 0, True),
+        ("by: shift", "x: {increase: n}", DAY, 6 * HOUR, True),
+        ("per: hour", "x: {increase: n}", 2 * HOUR, 0, True),
+        ("by: []", "kwh: {increase: n}, x: {cost: kwh, price: {peak: 2, other: 1}}", DAY, 0, True),
+        ("by: []", "kwh: {increase: n}, x: {cost: kwh, price: 2}", DAY, 7 * HOUR, False),
+        ("by: band", "x: {increase: n}", 12 * HOUR, 8 * HOUR + MINUTE, False),
+        ("by: [band, shift]", "x: {increase: n}", HOUR, 30 * MINUTE, False),
+        ("by: band, per: 15m", "x: {increase: n}", QUARTER, 7 * MINUTE, False),
+    ],
+)
+def test_coarse_readings_are_marked(tmp_path, settings, measures, interval_ms, offset_ms, is_guess):
+    bands = 'bands: {peak: {start: "08:00", stop: "20:00"}}'
+    text = f"reports: {{r: {{topic: readings, {settings}, {bands}, measures: {{{measures}}}}}}}"
+    cells = sampled(tmp_path, text, interval_ms, offset_ms)
+    assert set(map(cells.doubt_about(cells.position("x")), cells.rows)) == {is_guess}
+    assert {(bool(row["notes"]), row["coverage"]) for row in objects(cells)} == {(is_guess, 1)}
+
+
+@pytest.mark.parametrize("interval_ms", [10 * MINUTE, QUARTER, HOUR, DAY])
+def test_the_peak_of_totals_uses_their_interval(tmp_path, interval_ms):
+    text = "reports: {r: {topic: readings, measures: {e: {sum: q}, d: {peak: e, over: 15m}}}}"
+    for row in objects(sampled(tmp_path, text, interval_ms)):
+        assert (row["d"], "too far apart" in row["notes"]) == (40, interval_ms > QUARTER)
 
 
 def constant_load_by(tmp_path, text, start, end, *columns):
@@ -228,6 +340,14 @@ def test_an_outage_of_a_counter_does_not_end_with_a_peak(tmp_path, settings):
 def test_readings_that_are_too_far_apart_for_a_peak_are_noted(tmp_path):
     ((kw, _, _, notes),) = peaks(tmp_path, {"a": [(0, 1000), (60, 1010), (120, 1015)]}, "increase", hold_s=7200.0)
     assert kw == 10 and "readings too far apart for a" in notes
+
+
+@pytest.mark.parametrize(("usual_kw", "expected"), [(100, (128, 30)), (200, (200, 0)), (250, None)])
+def test_an_incomplete_interval_that_may_have_the_peak_is_noted(tmp_path, usual_kw, expected):
+    readings = [(at, 240 if 30 <= at < 45 else usual_kw) for at in range(120) if not 34 <= at < 41]
+    ((kw, minute, _, notes),) = peaks(tmp_path, {"a": readings}, hold_s=60.0)
+    assert (kw, minute) == (expected or (250, 0))
+    assert ("incomplete interval at 2026-03-02 00:30" in notes) == bool(expected)
 
 
 def test_a_reset_is_noted_once(tmp_path):

@@ -136,6 +136,20 @@ def test_a_running_period_is_compared_with_as_much_of_the_previous_one(history, 
     assert (total["kwh"], total["before"], total["before_coverage"]) == (66, 6, 0.2)
 
 
+def test_an_incomplete_comparison_marks_only_itself(history, tmp_path):
+    history.archive(*loads("m", MARCH_2 + 18 * HOUR, 1), *loads("m", MARCH_2 + DAY, 1))
+    measures = "kwh: {integral: kw}, before: {previous: kwh}, change: {formula: kwh - before}"
+    result = computed(
+        history, configured(tmp_path, f"measures: {{{measures}}}"), MARCH_2 + DAY, MARCH_2 + 2 * DAY
+    ).result
+    cells = result.cells
+    assert columns(cells, "coverage", "before_coverage", "notes") == [
+        (1, 0.25, "before, change: earlier period incomplete")
+    ]
+    marks = [cells.doubt_about(cells.position(name))(cells.rows[0]) for name in ("kwh", "before", "change")]
+    assert (marks, result.warnings) == ([False, True, True], [])
+
+
 def test_the_previous_year_by_shift(history, tmp_path):
     history.archive(*loads("m", local("2025-02-01"), *[1] * 29), *loads("m", local("2026-02-01"), *[2] * 29))
     measures = "kwh: {integral: kw}, before: {previous_year: kwh}"
@@ -220,6 +234,16 @@ def test_sql_joins_a_list(history, tmp_path):
     report = configured(tmp_path, f"{JOINED} \"from read_text('{__file__}')\"")
     with pytest.raises(Refused, match="file system operations are disabled"):
         computed(history, report, MARCH_2, MARCH_2 + DAY)
+
+
+@pytest.mark.parametrize(("extra", "count"), [("", 0), ("2.3.2026;late;Cy;2;;\n", 1)])
+def test_a_list_that_repeats_rows_is_reported(history, tmp_path, extra, count):
+    history.archive(*loads("m", MARCH_2 - DAY, 10, 10, 10))
+    (tmp_path / "roster.csv").write_text(ROSTER + extra)
+    join = "left join roster on day = time::date and roster.shift = cells.shift"
+    report = configured(tmp_path, f'{JOINED} "select time, kwh, crew from cells {join}"')
+    warnings = computed(history, report, MARCH_2, MARCH_2 + DAY).result.warnings
+    assert ["repeats 1 of the rows" in warning for warning in warnings] == [True] * count
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from headworks.model.history.reports import (
     DerivedKind,
     MeasureSpec,
     ReportSpec,
+    charged_names,
     compared_names,
     natures_of,
 )
@@ -57,6 +58,10 @@ def _problem(measure: MeasureSpec, above: Sequence[MeasureSpec], report: ReportS
     if natures_of([*above, measure])[measure.name] in ("unclear", "peak") and not (measure.lag or measure.total):
         hint = "add `total: sum` to add up its rows, as for a bill, or `total: formula` to apply it to the totals"
         return f"the total of `{measure.name}` is ambiguous", hint
+    split = next((name for name in report.splits if name != report.per), None)
+    if split and measure.total == "sum" and measure.name in charged_names([*above, measure]):
+        hint = f"remove `{split}` from `by`; a `cost` still uses the price of each band"
+        return f"`{measure.name}` would add its fixed charge or peak once for each {split}", hint
     return None
 
 

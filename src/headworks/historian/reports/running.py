@@ -142,7 +142,14 @@ class _Attempt:
         sources = self._journal.sources(collecting_sources(self._client, report.topic), report.topic)
         history = History(days, self._gaps, labels, self._cache, version, sources, self._expiry)
         result = yield from compute(
-            report, self._calendar, starts, history, now_ms=now_ms, scratch=self._scratch, with_overviews=with_overviews
+            report,
+            self._calendar,
+            starts,
+            history,
+            now_ms=now_ms,
+            scratch=self._scratch,
+            with_overviews=with_overviews,
+            declared_per=report_named(platform, report.name).per,
         )
         result.warnings[:0] = self._warnings
         return ComputedReport(report, self._calendar, range(starts[0], starts[-1]), result)

@@ -12,7 +12,7 @@ from html import escape
 
 from headworks.foundation.control_characters import escape_controls
 from headworks.historian.reports.display import MARK
-from headworks.historian.reports.summary import ACCENT, EARLIER, FAINT, MUTED, WARNING, Chart, Section, Summary, Value
+from headworks.historian.reports.summary import ACCENT, BAR_COLOURS, EARLIER, MUTED, Chart, Section, Summary, Value
 
 WIDTH_PX, PLOT_PX, LABELS_MAX = 680, 150, 6
 UNBROKEN_CHARS_MAX, GAP_SHARE = 24, 0.14  # a gap is on either side of a period's bars
@@ -118,20 +118,21 @@ def _chart(chart: Chart) -> Iterator[str]:
         yield f'<div style="{small}">{values[numbers.index(lowest)].text}</div>'
     yield f'{_LAYOUT} style="table-layout:fixed;{small}"><tr valign="top">{"".join(_labels(chart))}</tr></table>'
     keys = list(zip((ACCENT, EARLIER), (name for name, _ in chart.series), strict=False)) if chart.series[1:] else []
-    keys += [(WARNING, "incomplete or guessed")] * any(value.is_doubtful for value in chart.series[0][1])
+    for (name, series), (_, colour) in zip(chart.series, BAR_COLOURS, strict=False):
+        if any(value.is_doubtful for value in series):
+            keys.append((colour, f"{name}, incomplete or guessed" if chart.series[1:] else "incomplete or guessed"))
     legend = (f'<span style="color:{colour}">&#9632;</span> {_escaped(name)}' for colour, name in keys)
     yield f'<p style="margin:8px 0;{small}">{" &nbsp; ".join(legend)}</p>'
 
 
 def _bars(chart: Chart, px_per_unit: float) -> Iterator[str]:
     """The bars on one side of the axis. Outlook ignores the height of anything but a cell."""
-    colours = [(ACCENT, WARNING), (EARLIER, FAINT)]
     period = 100 / len(chart.labels)
     gap = f'<td width="{GAP_SHARE * period:.2f}%"></td>'
     width = f'width="{(1 - 2 * GAP_SHARE) * period / len(chart.series):.2f}%"'
     for index in range(len(chart.labels)):
         yield gap
-        for (_, values), (usual, marked) in reversed(list(zip(chart.series, colours, strict=False))):
+        for (_, values), (usual, marked) in reversed(list(zip(chart.series, BAR_COLOURS, strict=False))):
             value = values[index]
             if (height_px := math.ceil((value.number or 0) * px_per_unit)) <= 0:
                 yield f"<td {width}></td>"

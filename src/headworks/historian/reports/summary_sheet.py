@@ -6,7 +6,17 @@ import math
 from functools import cache
 from typing import Any
 
-from headworks.historian.reports.summary import ACCENT, EARLIER, FAINT, MUTED, WARNING, Chart, Section, Summary, Value
+from headworks.historian.reports.summary import (
+    ACCENT,
+    BAR_COLOURS,
+    EARLIER,
+    FAINT,
+    MUTED,
+    Chart,
+    Section,
+    Summary,
+    Value,
+)
 from headworks.historian.spreadsheets import MARKED, PORTRAIT_COLUMNS_MAX, Workbook, literal
 
 NAME, DATA_NAME = "Summary", "Chart"
@@ -133,7 +143,7 @@ class _SummarySheet:
                 elif (number := values[line - 1].number) is not None:
                     data.write_number(line, index, number)
         for index, (name, values) in reversed(list(enumerate(chart.series, 1))):
-            colour, marked = (ACCENT, WARNING) if index == 1 else (EARLIER, FAINT)
+            colour, marked = BAR_COLOURS[index - 1]
             series = {"name": [DATA_NAME, 0, index], "name_data": [name], "fill": {"color": colour}, "gap": 60}
             series |= {"categories": [DATA_NAME, 1, 0, last, 0], "categories_data": chart.labels}
             series |= {"values": [DATA_NAME, 1, index, last, index], "values_data": [item.number for item in values]}

@@ -6,11 +6,13 @@ Programs read the sheets by position, so the cells come first. The summary is th
 from __future__ import annotations
 
 import io
+import math
 from collections.abc import Iterator
 from datetime import datetime
 from functools import cache
 
 from headworks.errors import Refused
+from headworks.historian.reports.descriptions import definitions
 from headworks.historian.reports.display import decimals_of, has_only_dates, heading, range_text
 from headworks.historian.reports.running import ComputedReport, Steps
 from headworks.historian.reports.summary import summary_of
@@ -43,8 +45,7 @@ def _add_table(book: Workbook, name: str, table: Table, calendar: Calendar) -> I
     columns = []
     for index, column in enumerate(table.columns):
         number_format = _number_format(table, index, calendar)
-        texts = {row[index] or "" for row in table.rows} if column.type == "text" else {number_format}
-        width = max(map(len, texts), default=0)
+        width = _width(table, index, number_format)
         is_marked = table.doubt_about(index) if column.type == "number" else None
         is_numeric = column.type in ("number", "coverage")
         columns.append(SheetColumn(heading(column), number_format, width, is_marked, "right" if is_numeric else "left"))
@@ -58,6 +59,20 @@ def _add_table(book: Workbook, name: str, table: Table, calendar: Calendar) -> I
     if any(column.type != "coverage" for column in table.columns[printed:]):
         printed = len(columns)
     return book.add_table(name, columns, rows, len(table.rows), printed_columns=printed)
+
+
+def _width(table: Table, index: int, number_format: str) -> int:
+    """The length of a column's longest value."""
+    values = {row[index] for row in table.rows} - {None}
+    match table.columns[index].type:
+        case "text":
+            return max(map(len, values), default=0)
+        case "number":
+            largest = max(map(abs, filter(math.isfinite, values)), default=0)
+            return len(f"{-largest:,.{decimals_of(table, index)}f}")
+        case "coverage":
+            return len("100.00%")
+    return len(number_format)
 
 
 def _number_format(table: Table, index: int, calendar: Calendar) -> str:
@@ -79,6 +94,6 @@ def _circumstances(report: ComputedReport) -> list[tuple[str, str]]:
         ("Time zone", str(calendar.zone)),
         ("Computed", f"{datetime.now(calendar.zone):%Y-%m-%d %H:%M}"),
         ("Coverage", "The share of the time for which readings exist. Incomplete and guessed values are shaded."),
-        *((measure.name, f"{measure.kind}: {measure.expression}") for measure in spec.measures),
+        *definitions(spec, calendar, span),
         *(("Warning", warning) for warning in result.warnings),
     ]

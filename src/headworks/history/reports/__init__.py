@@ -10,6 +10,7 @@ summaries.py  reduces them to runs of readings, and caches these
 series.py     books the runs of one key, and the time between them, to the cells; `dated_series.py` by list row
 lifetimes.py  how long a reading counts for a measure
 counters.py   turns the runs of a counter into increases, which `counter_series.py` books
+resolution.py whether readings are too far apart for the periods, shifts and bands
 pace.py       the recent pace of a counter
 cells.py      the totals of one group, with their coverage and notes
 ledger.py     the series and totals of all keys, in the groups of `signals/grouping.py`

@@ -24,10 +24,12 @@ NoteKind = Literal[
     "skipped",
     "straddling",
     "coarse",
+    "divided",
+    "partial",
     "unpriced",
 ]
 COUNTER_GUESSES: tuple[NoteKind, ...] = ("reset", "jump", "glitch", "estimated")
-_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling", "coarse")
+_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling", "coarse", "divided")
 _PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introduces the keys
     "missing": ("data missing", "from"),
     "estimated": ("estimated", "for"),
@@ -37,6 +39,7 @@ _PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introdu
     "skipped": ("skipped interval", "of"),
     "straddling": ("interval spans periods", "for"),
     "coarse": ("readings too far apart", "for"),
+    "divided": ("readings too far apart", "for"),
 }
 
 
@@ -157,6 +160,9 @@ class Totals:
                 continue
             if kind == "unpriced":
                 yield "no price"
+                continue
+            if kind == "partial":
+                yield f"incomplete interval at {clock(keys[''].first_ms)}"
                 continue
             named = []
             for key, (first_ms, times) in sorted(keys.items())[:NAMED_KEYS_MAX]:

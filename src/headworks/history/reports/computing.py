@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from headworks.errors import Refused
 from headworks.history.database import RowDatabase
 from headworks.history.reports.comparisons import Comparison, Counterpart
-from headworks.history.reports.figures import ROWS, TOTALS, Earlier, EarlierSpan, Evaluation
+from headworks.history.reports.figures import ROWS, TOTALS, Declared, Earlier, EarlierSpan, Evaluation
 from headworks.history.reports.overviews import Overview, chart_period, overview_of
 from headworks.history.reports.periods import Calendar
-from headworks.history.reports.statements import transformed
+from headworks.history.reports.statements import repetitions, transformed
 from headworks.history.reports.table import Table, table_of, warnings_of
 from headworks.history.reports.tallies import History, Tally, tally
-from headworks.model.history.reports import Lag, ReportSpec
+from headworks.model.history.reports import Lag, ReportSpec, compared_names
 
 T = TypeVar("T")
 _Steps = Generator[str, None, T]
@@ -45,20 +45,23 @@ def compute(
     now_ms: int,
     scratch: Path,
     with_overviews: bool = False,
+    declared_per: str | None = None,
 ) -> _Steps[Result]:
-    """`starts` has the boundaries of the periods. Yields the progress, and raises Refused with only the cause."""
-    ranges = _Ranges(report, calendar, history, now_ms, scratch)
-    own = yield from ranges.tally(starts, now_ms)
-    earlier = dict[Lag, Earlier]()
-    for lag in report.lags:
-        earlier[lag] = yield from ranges.earlier(lag, starts, own)
+    """`starts` has the boundaries of the periods. Yields the progress, and raises Refused with only the cause.
+
+    `declared_per` is the `per` of the configuration, if the request has replaced it.
+    """
+    has_sums = any(measure.total == "sum" for measure in report.measures)
+    declared_per = declared_per if has_sums and declared_per != report.per else None
+    ranges = _Ranges(report, calendar, history, now_ms, scratch, declared_per=declared_per)
+    own, evaluation = yield from ranges.evaluate(starts, now_ms, report.lags)
     yield "adding up the totals"
-    evaluation = Evaluation(report, own, ranges.clock, earlier)
     cells = table_of(report, evaluation, ROWS)
-    warnings = [*own.warnings, *warnings_of(report, own, cells)]
+    warnings = [*own.warnings, *warnings_of(report, own, cells, has_other_periods=bool(declared_per))]
     if report.sql:
         with closing(RowDatabase(scratch, str(calendar.zone))) as database:
-            return Result(transformed(cells, report, database), None, warnings)
+            rows = transformed(cells, report, database)
+        return Result(rows, None, [*warnings, *repetitions(report, cells, rows)])
     result = Result(cells, table_of(report, evaluation, TOTALS), warnings)
     if not with_overviews:
         return result
@@ -78,7 +81,17 @@ def compute(
 class _Ranges:
     """Tallies each range only once."""
 
-    def __init__(self, report: ReportSpec, calendar: Calendar, history: History, now_ms: int, scratch: Path) -> None:
+    def __init__(
+        self,
+        report: ReportSpec,
+        calendar: Calendar,
+        history: History,
+        now_ms: int,
+        scratch: Path,
+        *,
+        declared_per: str | None = None,
+    ) -> None:
+        self._declared_per = declared_per
         self._report, self._calendar, self._history = report, calendar, history
         self._now_ms, self._scratch = now_ms, scratch
         self._evaluations = dict[Counterpart, Evaluation]()
@@ -89,13 +102,34 @@ class _Ranges:
     def comparison(self, lag: Lag, starts: Sequence[int]) -> Comparison:
         return Comparison(lag, self._report.per, self._calendar, starts, self._now_ms)
 
-    def tally(self, starts: Sequence[int], until_ms: int) -> _Steps[Tally]:
+    def evaluate(
+        self, starts: Sequence[int], until_ms: int, lags: Sequence[Lag] = ()
+    ) -> _Steps[tuple[Tally, Evaluation]]:
         report = replace(self._report, measures=self._report.read_measures)
-        return tally(report, self._calendar, starts, self._history, now_ms=until_ms, scratch=self._scratch)
+        own = yield from tally(report, self._calendar, starts, self._history, now_ms=until_ms, scratch=self._scratch)
+        declared = yield from self._declared(range(starts[0], starts[-1]), until_ms, lags)
+        known, earlier = Evaluation(self._report, own, self.clock, declared=declared), dict[Lag, Earlier]()
+        for lag in lags:
+            earlier[lag] = yield from self._earlier(lag, starts, known)
+        return own, Evaluation(self._report, own, self.clock, earlier, declared)
 
-    def earlier(self, lag: Lag, starts: Sequence[int], own: Tally) -> _Steps[Earlier]:
-        """The report's `own` tally already has most previous periods."""
-        comparison, known = self.comparison(lag, starts), Evaluation(self._report, own, self.clock)
+    def _declared(self, span: range, until_ms: int, lags: Sequence[Lag]) -> _Steps[Declared | None]:
+        """The declared periods within a span, including a running one."""
+        if (per := self._declared_per) is None:
+            return None
+        starts = self._calendar.starts(per, range(span.start, min(span.stop, until_ms)))
+        starts = [at for at in starts if span.start <= at and min(at, until_ms) <= span.stop]
+        if len(starts) < 2:
+            return Declared(per, (), None)
+        report, compared = replace(self._report, per=per), compared_names(self._report.measures)
+        needs_lags = any(measure.total == "sum" and measure.name in compared for measure in report.measures)
+        ranges = _Ranges(report, self._calendar, self._history, self._now_ms, self._scratch)
+        _, evaluation = yield from ranges.evaluate(starts, until_ms, lags if needs_lags else ())
+        return Declared(per, starts, evaluation)
+
+    def _earlier(self, lag: Lag, starts: Sequence[int], known: Evaluation) -> _Steps[Earlier]:
+        """Most previous periods are `known`, because they lie in the report's own range."""
+        comparison = self.comparison(lag, starts)
         sources, older = dict[int, EarlierSpan](), dict[int, Counterpart]()
         for start_ms, period in comparison.of_periods().items():
             if period and period.cut_ms < period.end_ms:
@@ -116,6 +150,5 @@ class _Ranges:
         if span not in self._evaluations:
             inner = self._calendar.starts(self._report.per, range(start_ms, end_ms))[1:-1]
             until_ms = cut_ms if cut_ms < end_ms else self._now_ms
-            earlier = yield from self.tally([start_ms, *inner, end_ms], until_ms)
-            self._evaluations[span] = Evaluation(self._report, earlier, self.clock)
+            _, self._evaluations[span] = yield from self.evaluate([start_ms, *inner, end_ms], until_ms)
         return EarlierSpan(self._evaluations[span], start_ms, f"until {self.clock(cut_ms)}" if cut_ms < end_ms else "")

@@ -101,7 +101,8 @@ class CounterSeries(Series):
         This and `_book_ordinary` are the inner loops of most reports, so they avoid calls.
         """
         pace, labels, rate_max = self._counter.pace, self._labels, self._measure.max_rate or math.inf
-        gap_ms_max = min(self._lifetime.hold_ms, COARSE_INTERVALS * self._measure.peak_s * 1000 or math.inf)
+        fine_ms_max = COARSE_INTERVALS * self._measure.peak_s * 1000 or self._grid.resolution.step_ms_max
+        gap_ms_max = min(self._lifetime.hold_ms, fine_ms_max if self._is_polled or self._measure.peak_s else math.inf)
         good_ms, value, end = self._good_ms, self._value, start
         day_end_ms, step_max, day_step, day_rate = 0, 0.0, 0.0, 0.0
         for run, following in pairwise(map(runs.__getitem__, range(start, len(runs)))):
@@ -216,6 +217,10 @@ class CounterSeries(Series):
                 totals.note(cell, "estimated", key, end_ms)
             elif is_polled and increase > 0 and is_coarse(measure, end_ms - start_ms):
                 totals.note(cell, "coarse", key, end_ms)
+        is_noted = is_estimate or measure.peak_s
+        if is_polled and increase > 0 and not is_noted and grid.resolution.is_too_coarse(start_ms, end_ms):
+            for cell in {grid.cell_of[slot] for slot, _ in parts}:
+                totals.note(cell, "divided", key, end_ms)
         if guess:  # it also concerns the cells to which it has left no increase
             is_merged_later = bool(measure.peak_s or measure.prices)  # where it must count once
             for number, cell in enumerate({*cells, *(grid.cell_of[slot] for slot, _ in parts)}):

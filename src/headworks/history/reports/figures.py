@@ -6,7 +6,7 @@ are evaluated again on the results. So the total of a ratio is the ratio of the 
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -17,7 +17,7 @@ from headworks.history.reports.cells import NoteKind, Totals, rounded
 from headworks.history.reports.periods import Cell
 from headworks.history.reports.tallies import Tally
 from headworks.model.history.formulas import Formula, evaluate, parse_formula
-from headworks.model.history.reports import BAND, KEY, SHIFT, Lag, MeasureSpec, ReportSpec, compared_names
+from headworks.model.history.reports import BAND, KEY, SHIFT, TOTAL, Lag, MeasureSpec, ReportSpec, compared_names
 from headworks.signals.grouping import Group
 from headworks.signals.index import natural
 
@@ -72,6 +72,9 @@ class Figures:
             self.remarks[cell] = list(dict.fromkeys([*self.remarks.get(cell, ()), *texts]))
 
 
+_Part = tuple[Group, int, dict[str, Figures], int]  # a group and cell, and the figures and number of a cell within it
+
+
 class Sheet(NamedTuple):
     """The figures of one level, by group and measure. `remarks` apply to all of them."""
 
@@ -95,6 +98,14 @@ class Earlier(NamedTuple):
     range: EarlierSpan | None
 
 
+class Declared(NamedTuple):
+    """The report's own `per`, if a request has another. `evaluation` has those periods that lie within the range."""
+
+    per: str
+    starts: Sequence[int]
+    evaluation: Evaluation | None
+
+
 class Evaluation:
     """The figures of one tally. Without `earlier`, it omits the measures that depend on a comparison."""
 
@@ -104,7 +115,9 @@ class Evaluation:
         tally: Tally,
         clock: Callable[[int], str],
         earlier: Mapping[Lag, Earlier] | None = None,
+        declared: Declared | None = None,
     ) -> None:
+        self._declared = declared
         self._report, self._tally, self._clock, self._earlier = report, tally, clock, earlier or {}
         self._compared = compared_names(report.measures)
         self.sheet = cache(self._sheet)
@@ -197,12 +210,14 @@ class Evaluation:
         formula, names = parse_formula(measure.expression), measure.inputs
         for figures in sheet.groups.values():
             figures[measure.name] = _calculated(formula, {name: figures[name] for name in names})
-        if measure.total == "sum" and level != ROWS:
-            self._replace_by_sums(sheet, measure.name, level)
+        if measure.total == "sum" and self._declared:
+            self._replace_by_declared(sheet, measure.name, level, self._declared)
+        elif measure.total == "sum" and level != ROWS:
+            _replace_by_sums(sheet, measure.name, self._finer(sheet, level, ROWS))
         elif not level.has_own_periods:
             self._rate_presence(sheet, measure.name, [name for name in names if name not in self._compared], level)
 
-    def _finer(self, sheet: Sheet, level: Level, finer: Level) -> Iterator[tuple[Group, int, dict[str, Figures], int]]:
+    def _finer(self, sheet: Sheet, level: Level, finer: Level) -> Iterator[_Part]:
         """Each group and cell of a sheet, once with the figures and the number of each finer cell within it."""
         details, numbers = self.sheet(finer), {cell: number for number, cell in enumerate(sheet.cells)}
         enclosing = [numbers[self._enclosing(cell, level)] for cell in details.cells]
@@ -210,20 +225,39 @@ class Evaluation:
             if (own := group if level.groups else ALL) in sheet.groups:
                 yield from ((own, cell, figures, part) for part, cell in enumerate(enclosing))
 
-    def _replace_by_sums(self, sheet: Sheet, name: str, level: Level) -> None:
-        """`total: sum`. A row without a value makes the sum incomplete."""
-        rows = defaultdict[tuple[Group, int], list[tuple[Figures, int]]](list)
-        for group, cell, figures, part in self._finer(sheet, level, ROWS):
-            if not figures[name].is_absent(part):
-                rows[group, cell].append((figures[name], part))
-        for (group, cell), parts in rows.items():
-            total = sheet.groups[group][name]
-            values = [value for row, part in parts if (value := row.values[part]) is not None]
-            total.values[cell] = rounded(sum(values)) if values else None
-            if any(part in row.guessed for row, part in parts):
-                total.guessed.add(cell)
-            if len(values) < len(parts):
-                _lower(total, cell, len(values), len(parts), "no value in {:,} of {:,} rows")
+    def _replace_by_declared(self, sheet: Sheet, name: str, level: Level, declared: Declared) -> None:
+        """A monthly bill has one fixed charge. So a year has the sum of twelve bills, and a day has none."""
+        whole = self._whole_cells(sheet, level, declared.starts)
+        remark = "only for the whole range" if declared.per == TOTAL else f"only per {declared.per}"
+        for figures in (group[name] for group in sheet.groups.values()):
+            for number in range(len(sheet.cells)):
+                if number not in whole and not figures.is_absent(number):
+                    figures.coverages[number], figures.remarks[number] = 0.0, [remark]
+                    figures.guessed.discard(number)
+                figures.values[number] = None
+        if declared.evaluation is None:
+            return
+        rows, splits = declared.evaluation.sheet(ROWS), self._report.splits if level.splits else ()
+        starts = [cell.start_ms for cell in rows.cells]
+        pairs = [
+            (number, part)
+            for number, cell in whole.items()
+            for part in range(bisect_left(starts, cell.start_ms), bisect_left(starts, cell.end_ms))
+            if all(getattr(rows.cells[part], split) == getattr(cell, split) for split in splits)
+        ]
+        groups = ((group if level.groups else ALL, figures) for group, figures in rows.groups.items())
+        parts = ((own, cell, figures, part) for own, figures in groups if own in sheet.groups for cell, part in pairs)
+        _replace_by_sums(sheet, name, parts)
+
+    def _whole_cells(self, sheet: Sheet, level: Level, starts: Sequence[int]) -> dict[int, Cell]:
+        """The cells that consist of whole periods, by their number. A total may end with a running period."""
+        edges, is_total = set(starts), not level.has_own_periods or self._report.per == TOTAL
+        return {
+            number: cell
+            for number, cell in enumerate(sheet.cells)
+            if cell.start_ms in edges
+            and (cell.end_ms in edges or (is_total and cell.end_ms >= self._tally.grid.now_ms))
+        }
 
     def _rate_presence(self, sheet: Sheet, name: str, inputs: Sequence[str], level: Level) -> None:
         """A scale that was installed in March is complete, but the year's kWh per tonne are not."""
@@ -243,6 +277,22 @@ class _Counterpart(NamedTuple):
     remark: str
 
 
+def _replace_by_sums(sheet: Sheet, name: str, rows: Iterable[_Part]) -> None:
+    """`total: sum`. A row without a value makes the sum incomplete."""
+    by_cell = defaultdict[tuple[Group, int], list[tuple[Figures, int]]](list)
+    for group, cell, figures, part in rows:
+        if not figures[name].is_absent(part):
+            by_cell[group, cell].append((figures[name], part))
+    for (group, cell), parts in by_cell.items():
+        total = sheet.groups[group][name]
+        values = [value for row, part in parts if (value := row.values[part]) is not None]
+        total.values[cell] = rounded(sum(values)) if values else None
+        if any(part in row.guessed for row, part in parts):
+            total.guessed.add(cell)
+        if len(values) < len(parts):
+            _lower(total, cell, len(values), len(parts), "no value in {:,} of {:,} rows")
+
+
 def _positions(cells: Sequence[Cell]) -> dict[tuple[int, str, str], int]:
     return {(cell.start_ms, cell.shift, cell.band): number for number, cell in enumerate(cells)}
 
@@ -258,7 +308,10 @@ def _previous(name: str, group: Group, counterparts: Sequence[_Counterpart | Non
         figures.values[cell], figures.coverages[cell] = earlier.values[number], earlier.coverages[number]
         gaps = [text for text in sheet.remarks.get(number, ()) if text == GAP]
         figures.remark(cell, *earlier.remarks.get(number, ()), *gaps, *filter(None, [remark]))
-        if number in earlier.guessed:
+        is_incomplete = earlier.values[number] is not None and (earlier.coverages[number] or 0.0) < 1
+        if is_incomplete:
+            figures.remark(cell, "earlier period incomplete")
+        if is_incomplete or number in earlier.guessed:
             figures.guessed.add(cell)
     return figures
 

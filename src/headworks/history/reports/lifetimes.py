@@ -10,6 +10,7 @@ from headworks.signals.timelines import MEMORY_MS, Lifetime
 
 SKIPPED_INTERVALS = 1.5  # a longer time between two interval totals means that one is missing
 COARSE_INTERVALS = 1.1  # of a peak, which a longer time between two readings may hide
+SPREAD_TOTALS_MAX = 20  # in the interval of a peak; among more, one that crosses its end matters little
 
 
 @lru_cache(4096)
@@ -43,6 +44,18 @@ def run_gap_ms_max(measure: MeasureSpec, timing: Timing) -> int:
 def is_coarse(measure: MeasureSpec, elapsed_ms: float) -> bool:
     """Whether readings are too far apart for a peak."""
     return 0 < COARSE_INTERVALS * measure.peak_s * 1000 < elapsed_ms
+
+
+def spread_interval_ms(measure: MeasureSpec, timing: Timing) -> int:
+    """The interval over which a peak spreads each total, or 0 if the totals fit its own intervals.
+
+    40 kWh in an hour are 40 kW, although all of them arrive within one quarter of an hour.
+    """
+    if measure.kind != "sum" or not measure.peak_s or measure.interval_s or not timing.interval_s:
+        return 0
+    count = measure.peak_s / timing.interval_s
+    fits = round(count) >= 1 and abs(count - round(count)) <= COARSE_INTERVALS - 1
+    return 0 if fits or count > SPREAD_TOTALS_MAX else round(timing.interval_s * 1000)
 
 
 def centre_offset_ms(measure: MeasureSpec) -> int:

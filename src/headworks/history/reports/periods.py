@@ -10,6 +10,7 @@ from itertools import pairwise
 from typing import NamedTuple, TypeVar
 
 from headworks.errors import Refused
+from headworks.history.reports.resolution import Resolution
 from headworks.model.history.reports import DAY_MINUTES, SHIFT, TOTAL, ShiftSpec, period_minutes
 
 MINUTE_MS = 60_000
@@ -155,6 +156,7 @@ class Grid:
         for gap in gaps:
             for slot, _ in self.parts(gap.start, gap.stop):
                 self.is_gap[slot] = True
+        self.resolution = Resolution(starts, [shifts, self._bands, prices or {}])
         self._gap_slots = [slot for slot, is_gap in enumerate(self.is_gap) if is_gap]
 
     def priced(self, prices: Mapping[int, float | None]) -> Grid:

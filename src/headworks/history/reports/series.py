@@ -22,6 +22,7 @@ from headworks.history.reports.lifetimes import (
     is_coarse,
     lifetime_of,
     run_gap_ms_max,
+    spread_interval_ms,
     summed_interval_ms,
 )
 from headworks.history.reports.periods import Grid
@@ -66,7 +67,7 @@ class Series:
         self._value, self._is_latest = 0.0, False
         self._timing, self._lifetime = UNKNOWN, lifetime_of(measure, UNKNOWN)
         self._doubts = list[NoteKind]()
-        self._sparse_count = 0
+        self._spread_ms = self._sparse_count = 0
         self._expected_until_ms = NEVER_MS if membership.is_listed else -NEVER_MS
         self._last_values = dict[tuple[Totals, int], float]()
 
@@ -96,7 +97,7 @@ class Series:
     def _stretch(self) -> Stretch | None:
         """None unless the last reading is good, needs no note, and lies in the range."""
         good_ms, slot = self._good_ms, self._grid.slot_at(self._good_ms)
-        if slot is None or self._totals is None or self._doubts or self._grid.is_gap[slot]:
+        if slot is None or self._totals is None or self._doubts or self._spread_ms or self._grid.is_gap[slot]:
             return None
         if not (self._is_latest and self._booked_ms == good_ms > self._resumed_ms):
             return None
@@ -197,6 +198,7 @@ class Series:
     def _judge(self, run: Run) -> None:
         measure, self._timing = self._measure, self._timeline.timing_at(run.last_ms)
         self._lifetime = lifetime_of(measure, self._timing)
+        self._spread_ms = spread_interval_ms(measure, self._timing)
         self._doubts = ["uncertain"] if run.doubt == "uncertain" else []
         if measure.follows_signal and self._timing.kind == "unknown" and not measure.counts_events:
             self._doubts.append("unknown")
@@ -230,9 +232,12 @@ class Series:
     def _note_straddling(self, totals: Totals, run: Run) -> None:
         """A daily total cannot be divided among shifts."""
         measure, grid = self._measure, self._grid
-        interval_ms = (measure.follows_signal or measure.interval_s) and summed_interval_ms(measure, self._timing)
+        interval_ms = 0 if "coarse" in self._doubts else summed_interval_ms(measure, self._timing)
+        has_hold = not (measure.follows_signal or measure.interval_s)  # then the readings may be events
         for time_ms in {run.first_ms, run.last_ms} if interval_ms else ():
             start_ms = time_ms - interval_ms // 2 if measure.interval_s else time_ms
+            if has_hold and not grid.resolution.is_too_coarse(start_ms, start_ms + interval_ms):
+                continue
             margin_ms = interval_ms // STRADDLING_PARTS
             inner = range(int(start_ms + margin_ms), int(start_ms + interval_ms - margin_ms))
             for slot, _ in grid.parts(inner.start, inner.stop):
@@ -271,9 +276,11 @@ class Series:
             totals.add(cell, self._value * length_ms)
         elif kind == "last":
             self._last_values[totals, cell] = self._value
+        elif self._spread_ms:
+            totals.add(cell, self._value * length_ms / self._spread_ms)
         else:
             totals.add(cell, self._value if kind in ("min", "max") else 0.0)
-        for doubt in () if self._measure.counts_events else self._doubts:
+        for doubt in () if self._measure.counts_events and not self._spread_ms else self._doubts:
             totals.note(cell, doubt, self._membership.key, 0)
 
     def _book_run(self, totals: Totals, slot: int, run: Run) -> None:
@@ -284,6 +291,8 @@ class Series:
         elif kind == "starts":
             was_stopped = not self._value and run.first_ms - self._good_ms <= MEMORY_MS
             totals.add(cell, run.inner + (run.first if was_stopped else 0.0))
+        elif self._spread_ms:  # the last total is booked with the time that follows it
+            totals.add(cell, run.inner - run.last)
         elif kind != "increase":
             totals.add(cell, run.inner)
         elif run.first_ms < run.last_ms:  # the increase is booked once it is final

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
 
 import duckdb
 import pyarrow as pa
@@ -40,6 +41,22 @@ def transformed(cells: Table, report: ReportSpec, database: RowDatabase) -> Tabl
     measures = {column.name for column in cells.columns if column.type == "number"}
     derived = [column.name for column in columns if column.type == "number" and column.name not in measures]
     return Table(columns, rows, {notes: [*names, *derived] for notes, names in cells.guesses.items()})
+
+
+def repetitions(report: ReportSpec, cells: Table, result: Table) -> Iterator[str]:
+    """A warning if a join has repeated rows. They are recognized by the columns that the statement has kept."""
+    kept = [column for column in cells.columns if result.position(column.name) is not None]
+    if not report.lookups or not any(column.type in ("time", "number") for column in kept):
+        return
+
+    def counts(table: Table) -> Counter[tuple[object, ...]]:
+        positions = [table.position(column.name) or 0 for column in kept]
+        return Counter(tuple(row[index] for index in positions) for row in table.rows)
+
+    before = counts(cells)
+    if repeated := sum(count > before[values] > 0 for values, count in counts(result).items()):
+        names = " or ".join(lookup.name for lookup in report.lookups)
+        yield f"`sql` repeats {repeated:,} of the rows of `cells`; check the lookup {names} for duplicates"
 
 
 def _listed(lookup: LookupSpec) -> pa.Table:

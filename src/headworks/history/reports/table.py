@@ -16,7 +16,7 @@ from headworks.history.files.parquet_columns import TIME
 from headworks.history.reports.cells import COUNTER_GUESSES, NoteKind
 from headworks.history.reports.figures import Evaluation, Figures, Level, Sheet
 from headworks.history.reports.tallies import Tally
-from headworks.model.history.reports import BAND, SHIFT, ReportSpec
+from headworks.model.history.reports import BAND, SHIFT, ReportSpec, compared_names, summed_names
 from headworks.signals.grouping import Group
 
 ColumnType = Literal["time", "text", "number", "coverage"]
@@ -30,6 +30,9 @@ _NOTE_WARNINGS: dict[tuple[NoteKind, ...], str] = {
     "remove them with `hw topic correct --deduplicate`",
     ("skipped",): "the total of an interval is missing from {}",
     ("coarse",): "readings are further apart than the interval of a peak in {}, so it may be too low",
+    ("divided",): "a counter's readings are too far apart for the periods, shifts or bands in {}, "
+    "so its increase is an estimate",
+    ("partial",): "an incomplete interval may hide a higher peak in {}",
     ("unpriced",): "a price is missing from {}",
     ("straddling",): "the interval of a total spans several periods in {}; choose longer periods",
 }
@@ -107,6 +110,7 @@ def _columns(report: ReportSpec, labels: Sequence[str]) -> list[Column]:
 class _Rows:
     def __init__(self, report: ReportSpec, sheet: Sheet, splits: Sequence[str]) -> None:
         self._measures, self._remarks = report.measures, sheet.remarks
+        self._compared = compared_names(report.measures)
         self._starts = [
             (cell.start_ms, cell.end_ms, *(cell.shift if name == SHIFT else cell.band for name in splits))
             for cell in sheet.cells
@@ -131,16 +135,22 @@ class _Rows:
             yield (*start, *group, *values, lowest, notes, *(rates if len(rates) > 1 else ()))
 
     def _lowest(self, figures: Sequence[Figures]) -> list[float]:
-        """An empty formula or comparison misleads nobody, so the first year of a report can still be complete."""
-        columns = [
-            [None if value is None else rate for value, rate in zip(item.values, item.coverages, strict=True)]
-            if measure.is_derived
-            else item.coverages
-            for measure, item in zip(self._measures, figures, strict=True)
+        """An empty formula misleads nobody. A comparison rates another period, so it counts only if it is alone."""
+        if len(figures) == 1:
+            return [rate or 0.0 for rate in figures[0].coverages]
+        own, compared = list[Sequence[float | None]](), list[Sequence[float | None]]()
+        for measure, item in zip(self._measures, figures, strict=True):
+            rates = item.coverages
+            if measure.is_derived:
+                rates = [None if value is None else rate for value, rate in zip(item.values, rates, strict=True)]
+            (compared if measure.name in self._compared else own).append(rates)
+        lowest = [min([rate for rate in rates if rate is not None], default=None) for rates in zip(*own, strict=True)]
+        return [
+            min([other for rates in compared if (other := rates[cell]) is not None], default=0.0)
+            if rate is None
+            else rate
+            for cell, rate in enumerate(lowest)
         ]
-        if len(columns) == 1:
-            return [rate or 0.0 for rate in columns[0]]
-        return [min([rate for rate in rates if rate is not None], default=0.0) for rates in zip(*columns, strict=True)]
 
     def _notes(self, figures: Sequence[Figures], cell: int) -> str:
         """A note that applies to all measures names none."""
@@ -157,7 +167,7 @@ class _Rows:
         return notes
 
 
-def warnings_of(report: ReportSpec, tally: Tally, cells: Table) -> Iterator[str]:
+def warnings_of(report: ReportSpec, tally: Tally, cells: Table, *, has_other_periods: bool = False) -> Iterator[str]:
     """A summary of the rows that need a closer look. It survives an `sql` that drops their coverage or notes."""
     coverage, rows = cells.position("coverage") or 0, pluralize(len(cells.rows), "row")
     if not cells.rows:
@@ -172,7 +182,8 @@ def warnings_of(report: ReportSpec, tally: Tally, cells: Table) -> Iterator[str]
     for key, interval_ms in islice(sparse, 1):
         interval = span(round(interval_ms / 1000))
         yield f"{key or report.topic} has good readings only every {interval}, which exceeds `hold`"
+    expected_empty = summed_names(report.measures) if has_other_periods else ()
     for name in (measure.name for measure in report.uncompared.measures if measure.is_derived and cells.rows):
         index = cells.position(name) or 0
-        if all(row[index] is None for row in cells.rows):
+        if name not in expected_empty and all(row[index] is None for row in cells.rows):
             yield f"the formula `{name}` has no value in any row"

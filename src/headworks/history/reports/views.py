@@ -11,7 +11,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 
 from headworks.history.reports.cells import Totals, rounded
-from headworks.history.reports.periods import Calendar, Cell, Grid
+from headworks.history.reports.counters import ROUNDING
+from headworks.history.reports.periods import Calendar, Grid
 from headworks.model.history.reports import MeasureSpec, ReportSpec
 
 HOUR_S = 3600
@@ -92,41 +93,57 @@ class _PeakView(View):
 
     def reported(self, totals: Totals) -> Totals:
         """See `View`."""
-        return Peaks(totals, self.grid.cells, self._parts)
+        return Peaks(totals, self.grid, self._parts)
 
 
 class Peaks(Totals):
-    """Keeps the `loads` of all `intervals`, because the peak of several groups is that of their sum.
+    """Keeps the `loads` of all intervals of the `grid`, because the peak of several groups is that of their sum.
 
-    `parts` has the numbers of each cell's intervals. The earliest of equal peaks counts.
+    `parts` has the numbers of each cell's intervals. The earliest of equal peaks counts. Time without readings adds
+    nothing to an interval, as otherwise one high reading before an outage would become the peak.
     """
 
-    def __init__(self, loads: Totals, intervals: Sequence[Cell], parts: Sequence[Sequence[int]]) -> None:
+    def __init__(self, loads: Totals, grid: Grid, parts: Sequence[Sequence[int]]) -> None:
         super().__init__(loads.measure, len(parts))
-        self._loads, self._intervals, self._parts = loads, intervals, parts
+        self._loads, self._grid, self._parts = loads, grid, parts
         sums = loads.merged(parts)
         self.held_ms, self.covered_ms, self.missing_ms = sums.held_ms, sums.covered_ms, sums.missing_ms
         self.notes, self.sparse = sums.notes, loads.sparse
         self._times_ms = list[int | None]([None] * len(parts))
         amounts, unit_ms = loads.results(), 1000 * loads.measure.time_unit_s
         for cell, numbers in enumerate(parts):
+            incomplete = dict[int, float]()
             for number in numbers:
                 if (amount := amounts[number]) is None:
                     continue
-                interval, highest = intervals[number], self.values[cell]
+                interval, highest = grid.cells[number], self.values[cell]
                 rate = amount * (unit_ms / (interval.end_ms - interval.start_ms))
                 if highest is None or rate > highest:
                     self.values[cell], self._times_ms[cell] = rate, interval.start_ms
+                if loads.missing_ms[number] or interval.end_ms > grid.end_ms:
+                    incomplete[number] = rate
+            self._note_incomplete(cell, incomplete)
+
+    def _note_incomplete(self, cell: int, rates: Mapping[int, float]) -> None:
+        """Note an interval that has the peak, or whose covered time has a higher mean. A counter loses nothing."""
+        loads, highest = self._loads, self.values[cell] or 0.0
+        for number, rate in rates.items():
+            start_ms, end_ms, *_ = self._grid.cells[number]
+            share = (min(end_ms, self._grid.end_ms) - start_ms) / (end_ms - start_ms)
+            if (missing_ms := loads.missing_ms[number]) and loads.measure.kind != "increase":
+                share *= loads.covered_ms[number] / (loads.covered_ms[number] + missing_ms)
+            if start_ms == self._times_ms[cell] or (rate > 0 and rate > highest * share * (1 + ROUNDING)):
+                self.note(cell, "partial", "", start_ms)
 
     def merged(self, parts: Sequence[Sequence[int]]) -> Totals:
         """See `Totals`."""
         numbers = [sorted(chain.from_iterable(self._parts[cell] for cell in cells)) for cells in parts]
-        return Peaks(self._loads, self._intervals, numbers)
+        return Peaks(self._loads, self._grid, numbers)
 
     def combined(self, others: Iterable[Totals]) -> Totals:
         """The coincident peaks."""
         loads = (item._loads for item in others if isinstance(item, Peaks))
-        return Peaks(self._loads.combined(loads), self._intervals, self._parts)
+        return Peaks(self._loads.combined(loads), self._grid, self._parts)
 
     def results(self) -> list[float | None]:
         """See `Totals`."""

@@ -137,3 +137,15 @@ def nature_of(formula: Formula, natures: Mapping[str, Nature]) -> Nature:
     if set(variables) == {"level"}:
         return "level"
     return "amount" if symbol in ("+", "-") and set(operands) == {"amount"} else "unclear"
+
+
+def has_fixed_amount(formula: Formula, natures: Mapping[str, Nature]) -> bool:
+    """Whether a number counts once per row, as in `kwh + 25` or `greatest(kwh, 100)`, but not `kwh * (spot + 1)`."""
+    if not isinstance(formula, Operation):
+        return False
+    operands = [(operand, nature_of(operand, natures)) for operand in formula.operands]
+    has_number = any(nature == "constant" and operand != 0 for operand, nature in operands)
+    has_amount = any(nature in ("amount", "unclear") for _, nature in operands)
+    if formula.symbol not in ("*", "/") and has_number and has_amount:
+        return True
+    return any(has_fixed_amount(operand, natures) for operand in formula.operands)

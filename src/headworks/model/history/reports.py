@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import date
 from typing import Annotated, Literal, get_args
@@ -11,7 +11,7 @@ import msgspec
 
 from headworks.foundation.durations import duration
 from headworks.model.compatibility import NewValues, Since
-from headworks.model.history.formulas import Nature, inputs_of, nature_of, parse_formula
+from headworks.model.history.formulas import Nature, has_fixed_amount, inputs_of, nature_of, parse_formula
 from headworks.schedules.calendar import EVERY_DAY, Calendar
 
 REPORTS_MAX, MEASURES_MAX, GROUPING_MAX, SHIFTS_MAX = 100, 20, 5, 12
@@ -174,9 +174,30 @@ class ReportSpec(msgspec.Struct, frozen=True):
 
 def compared_names(measures: Iterable[MeasureSpec]) -> set[str]:
     """The comparisons, and the formulas that depend on them."""
+    return _with_dependents(measures, lambda measure: bool(measure.lag))
+
+
+def summed_names(measures: Iterable[MeasureSpec]) -> set[str]:
+    """The formulas with `total: sum`, which exist only for the declared periods, and the measures that use them."""
+    return _with_dependents(measures, lambda measure: measure.total == "sum")
+
+
+def charged_names(measures: Sequence[MeasureSpec]) -> set[str]:
+    """The measures that include a peak or a fixed amount. Dividing a period into more rows would repeat it."""
+    natures = natures_of(measures)
+
+    def is_charged(measure: MeasureSpec) -> bool:
+        if measure.kind == "formula":
+            return has_fixed_amount(parse_formula(measure.expression), natures)
+        return bool(measure.peak_s)
+
+    return _with_dependents(measures, is_charged)
+
+
+def _with_dependents(measures: Iterable[MeasureSpec], is_selected: Callable[[MeasureSpec], bool]) -> set[str]:
     names = set[str]()
     for measure in measures:
-        if measure.lag or not names.isdisjoint(measure.inputs):
+        if is_selected(measure) or not names.isdisjoint(measure.inputs):
             names.add(measure.name)
     return names
 

@@ -1,0 +1,55 @@
+"""Tells whether readings are too far apart for the periods, shifts and bands of a grid. Pure.
+
+A counter's step across a boundary is divided by time. That is harmless if the step is short, as for readings every
+15 minutes and a tariff that changes at 08:00. For a daily reading, the share of each band is a guess.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
+
+COARSE_PERIODS = 1.5  # a longer step says little about each period within it
+COARSE_BANDS = 0.5  # loads differ systematically between shifts or bands, so these need shorter steps
+ORDINARY_STEP_MS = 66 * 60_000  # hourly readings suffice for a band of an hour
+NEGLIGIBLE_SHARE = 0.1  # of a step, as when a reading is slightly late
+
+
+class Resolution:
+    """`starts` has the boundaries of the periods. The `timetables` have shifts, bands or prices, by their start."""
+
+    def __init__(self, starts: Sequence[int], timetables: Iterable[Mapping[int, object]]) -> None:
+        self._range = range(starts[0], starts[-1])
+        self._divisions = [(starts, False), *((list(_changes(timetable)), True) for timetable in timetables)]
+        self.step_ms_max = min(  # no step of this length is too coarse
+            _step_ms_max(end_ms - start_ms, is_band)
+            for edges, is_band in self._divisions
+            for start_ms, end_ms in pairwise(edges)
+        )
+
+    def is_too_coarse(self, start_ms: int, end_ms: int) -> bool:
+        """Whether the time between two readings is divided, and is too long for one of its parts."""
+        if (step_ms := end_ms - start_ms) <= self.step_ms_max:
+            return False
+        negligible_ms = NEGLIGIBLE_SHARE * step_ms
+        for edges, is_band in self._divisions:
+            first = max(0, bisect_right(edges, max(start_ms, self._range.start)) - 1)
+            for from_ms, until_ms in pairwise(edges[first : bisect_left(edges, min(end_ms, self._range.stop)) + 1]):
+                length_ms, overlap_ms = until_ms - from_ms, min(until_ms, end_ms) - max(from_ms, start_ms)
+                is_divided = min(negligible_ms, length_ms / 2) <= overlap_ms <= step_ms - negligible_ms
+                if is_divided and step_ms > _step_ms_max(length_ms, is_band):
+                    return True
+        return False
+
+
+def _step_ms_max(length_ms: int, is_band: bool) -> float:
+    limit_ms = COARSE_PERIODS * length_ms
+    return min(limit_ms, max(COARSE_BANDS * length_ms, ORDINARY_STEP_MS)) if is_band else limit_ms
+
+
+def _changes(timetable: Mapping[int, object]) -> Iterator[int]:
+    """A band that continues past midnight can have two entries."""
+    starts = sorted(timetable)
+    yield from starts[:1]
+    yield from (start_ms for before, start_ms in pairwise(starts) if timetable[before] != timetable[start_ms])
