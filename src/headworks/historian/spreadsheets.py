@@ -10,6 +10,7 @@ import csv
 import io
 import math
 import tempfile
+import textwrap
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
@@ -28,7 +29,7 @@ WIDTH_MIN, WIDTH_MAX = 12, 60  # in characters
 PORTRAIT_COLUMNS_MAX = 8
 PRINTED_WIDTH_MIN, PRINTED_WIDTH_MAX, PADDING = 8, 30, 3  # of a column, whose longer texts wrap
 PORTRAIT_WIDTH, PAGE_WIDTH_MAX = 95, 215  # of a table; a wider one would shrink to less than 7 points
-MARGIN_INCHES = 0.4
+MARGIN_INCHES, LINE_PT, LINES_MAX = 0.4, 15, 27  # a row is at most 409 points high
 MARKED = {"italic": True, "bg_color": "#FFF2CC"}
 _ALIGNED: dict[str, dict[str, Any]] = {  # the indent leaves room for the button of a filter
     "": {},
@@ -117,8 +118,6 @@ class Workbook:
         sheet = book.add_worksheet(name)
         styles = []  # of each column: the usual one, that of a marked value, and the test that tells them apart
         widths = [_printed_width(column) if printed_columns else _width(column) for column in columns]
-        if printed_columns:
-            self._set_up_printing(sheet, columns[:printed_columns], widths[:printed_columns], count)
         for index, (column, width) in enumerate(zip(columns, widths, strict=True)):
             style = {"num_format": column.number_format, "text_wrap": column.width + PADDING > width}
             style |= _ALIGNED[column.align] | ({"valign": "top"} if printed_columns else {})
@@ -126,9 +125,15 @@ class Workbook:
             styles.append((book.add_format(style), book.add_format(style | MARKED), column.is_marked))
             sheet.set_column(index, index, width)
             sheet.write_string(0, index, literal(column.heading), book.add_format(bold))
+        if printed_columns:
+            self._set_up_printing(sheet, columns[:printed_columns], widths[:printed_columns], count)
+            _fit_height(sheet, 0, [column.heading for column in columns], widths)
+        wraps = printed_columns and any(column.width > PRINTED_WIDTH_MAX for column in columns)
         sheet.freeze_panes(1, 0)
         sheet.autofilter(0, 0, count, len(columns) - 1)
         for line, row in enumerate(rows, 1):
+            if wraps:
+                _fit_height(sheet, line, row, widths)
             for index, (value, (usual, marked, is_marked)) in enumerate(zip(row, styles, strict=True)):
                 style = marked if is_marked and is_marked(row) else usual
                 if value is None or value == "":
@@ -161,6 +166,18 @@ class Workbook:
         for line, (name, text) in enumerate(facts):
             sheet.write_string(line, 0, literal(name), bold)
             sheet.write_string(line, 1, literal(text))
+
+
+def _fit_height(sheet: Any, line: int, row: Sequence[Cell], widths: Sequence[int]) -> None:
+    """LibreOffice does not always make room for wrapped text."""
+    texts = ((cell, width - PADDING) for cell, width in zip(row, widths, strict=True) if isinstance(cell, str))
+    if (lines := max((_line_count(text, width) for text, width in texts), default=1)) > 1:
+        sheet.set_row(line, LINE_PT * lines)
+
+
+@lru_cache(ESCAPED_TEXTS_MAX)
+def _line_count(text: str, width: int) -> int:
+    return min(len(textwrap.wrap(text[: LINES_MAX * width], width)), LINES_MAX)
 
 
 def _width(column: SheetColumn) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from headworks.config import ConfigError
 from headworks.errors import Refused
@@ -117,6 +118,27 @@ def test_a_bill_adds_the_demand_charge_of_each_month(history, tmp_path):
     result = computed(history, report, january, local("2026-03-01")).result
     assert columns(result.cells, "bill", "before") == [(35 * 12 + 50, None), (29 * 12 + 20, 470)]
     assert columns(result.totals, "bill", "demand") == [(838, 5)]
+
+
+def test_a_demand_price_changes_by_date(history, tmp_path):
+    history.archive(*loads("m", MARCH_2, *[2] * 28))
+    prices = "{2026-03-09: 10, 2026-03-16: 20, 2026-03-25: 30}"
+    measures = f"demand: {{peak: kw, over: 2h}}, fee: {{cost: demand, price: {prices}}}, taxed: {{formula: 2 * fee}}"
+    report, end_ms = configured(tmp_path, f"per: week, measures: {{{measures}}}"), local("2026-03-30")
+    assert columns(computed(history, report, MARCH_2, end_ms).result.cells, "fee", "notes") == [
+        (None, "fee, taxed: no price; taxed: no value of fee"),
+        (20, ""),
+        (40, ""),
+        (40, "fee, taxed: price changes within the period"),
+    ]
+    for per in ("week", "day"):
+        result = computed(history, replace(report, per=per), MARCH_2 + 7 * DAY, end_ms, declared_per="week").result
+        assert columns(result.totals, "fee", "taxed", "notes") == [
+            (100, 200, "fee, taxed: price changes within the period")
+        ]
+    with pytest.raises(ConfigError) as raised:
+        configured(tmp_path, f"by: shift, measures: {{{measures}}}")
+    assert "once for each shift" in raised.value.render()
 
 
 def test_a_running_period_is_compared_with_as_much_of_the_previous_one(history, tmp_path):

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.reading.suggestions import did_you_mean
-from headworks.config.schema.reports import ReportMeasure
+from headworks.config.schema.reports import ANY, ReportMeasure
 from headworks.model.history.reports import (
     KEY,
     DerivedKind,
@@ -20,11 +20,24 @@ from headworks.model.history.reports import (
 
 def build_derived(declared: Declared, path: KeyPath, kind: DerivedKind, settings: ReportMeasure) -> MeasureSpec:
     """`check_derived` validates its inputs."""
-    for key in sorted(settings.model_fields_set & {"key", "hold"}):
-        hint = "set it in the measures that this one uses"
-        declared.refuse((*path, key), f"`{key}` does not apply to `{kind}`", hint, key=True)
+    _refuse_reading_keys(declared, path, f"`{kind}`", settings)
     own = {key: getattr(settings, key) for key in ("title", "unit", "decimals", "total")}
     return MeasureSpec(str(path[-1]), kind, getattr(settings, kind).strip(), 0.0, **own)
+
+
+def build_demand_cost(declared: Declared, path: KeyPath, settings: ReportMeasure) -> MeasureSpec:
+    """The cost of a peak is charged once per period, like a formula with `total: sum`. The caller adds its prices."""
+    _refuse_reading_keys(declared, path, "the cost of a peak", settings)
+    if any(band != ANY for by_band in settings.price.values() for band in by_band):
+        declared.refuse((*path, "price"), "the price of a peak cannot depend on the band", "write one number per date")
+    own = {key: getattr(settings, key) for key in ("title", "unit", "decimals")}
+    return MeasureSpec(str(path[-1]), "formula", f'"{settings.cost.strip()}"', 0.0, total="sum", **own)
+
+
+def _refuse_reading_keys(declared: Declared, path: KeyPath, subject: str, settings: ReportMeasure) -> None:
+    for key in sorted(settings.model_fields_set & {"key", "hold"}):
+        hint = "set it in the measures that this one uses"
+        declared.refuse((*path, key), f"`{key}` does not apply to {subject}", hint, key=True)
 
 
 def check_derived(declared: Declared, report_path: KeyPath, report: ReportSpec) -> None:
@@ -34,7 +47,7 @@ def check_derived(declared: Declared, report_path: KeyPath, report: ReportSpec) 
         path = (*report_path, "measures", measure.name)
         if measure.is_derived:
             if problem := _problem(measure, above, report):
-                declared.refuse((*path, measure.kind), *problem)
+                declared.refuse((*path, "cost" if measure.prices else measure.kind), *problem)
                 return  # the others may use it
             _check_groups(declared, path, measure, above, report)
         above.append(measure)

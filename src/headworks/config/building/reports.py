@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from headworks.config.building.alerts import destination_url
 from headworks.config.building.declared import Declared, KeyPath
-from headworks.config.building.derived_measures import build_derived, check_derived
+from headworks.config.building.derived_measures import build_demand_cost, build_derived, check_derived
 from headworks.config.building.list_files import Rows, read_rows
 from headworks.config.building.report_lookups import build_report_lookups
 from headworks.config.building.timetables import build_prices, build_timetable, minute_of_day
@@ -233,7 +233,11 @@ def _cost(
 ) -> MeasureSpec:
     name = str(path[-1])
     settings = report.measures[name]
-    if (measure := _based_on(declared, path, "cost", measures, report)) is None:
+    if (named := report.measures.get(settings.cost.strip())) and named.peak:
+        measure = build_demand_cost(declared, path, settings)
+    elif based := _based_on(declared, path, "cost", measures, report):
+        measure = based
+    else:
         hint = "name a measure that adds up, as in `kwh: {increase: kwh}` and `cost: {cost: kwh, price: 0.32}`"
         declared.refuse((*path, "cost"), f"`{settings.cost[:64]}` is not a measure that can have a price", hint)
         return measures[name]

@@ -31,6 +31,8 @@ def definitions(report: ReportSpec, calendar: Calendar, span: range) -> Iterator
 def _measure_text(measure: MeasureSpec) -> str:
     if measure.lag:
         return f"{measure.expression} in the {_LAGS[measure.lag]}"
+    if measure.kind == "formula" and measure.prices:
+        return f"cost: {measure.inputs[0]}, multiplied by the price at the start of each period"
     if measure.kind == "formula":
         total = "the sum of its periods and groups" if measure.total == "sum" else "the formula of its inputs' totals"
         return f"formula: {measure.expression}; its total is {total}"

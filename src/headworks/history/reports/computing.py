@@ -96,9 +96,6 @@ class _Ranges:
         self._now_ms, self._scratch = now_ms, scratch
         self._evaluations = dict[Counterpart, Evaluation]()
 
-    def clock(self, time_ms: int) -> str:
-        return f"{self._calendar.local(time_ms):%Y-%m-%d %H:%M}"
-
     def comparison(self, lag: Lag, starts: Sequence[int]) -> Comparison:
         return Comparison(lag, self._report.per, self._calendar, starts, self._now_ms)
 
@@ -108,10 +105,10 @@ class _Ranges:
         report = replace(self._report, measures=self._report.read_measures)
         own = yield from tally(report, self._calendar, starts, self._history, now_ms=until_ms, scratch=self._scratch)
         declared = yield from self._declared(range(starts[0], starts[-1]), until_ms, lags)
-        known, earlier = Evaluation(self._report, own, self.clock, declared=declared), dict[Lag, Earlier]()
+        known, earlier = Evaluation(self._report, own, self._calendar, declared=declared), dict[Lag, Earlier]()
         for lag in lags:
             earlier[lag] = yield from self._earlier(lag, starts, known)
-        return own, Evaluation(self._report, own, self.clock, earlier, declared)
+        return own, Evaluation(self._report, own, self._calendar, earlier, declared)
 
     def _declared(self, span: range, until_ms: int, lags: Sequence[Lag]) -> _Steps[Declared | None]:
         """The declared periods within a span, including a running one."""
@@ -151,4 +148,6 @@ class _Ranges:
             inner = self._calendar.starts(self._report.per, range(start_ms, end_ms))[1:-1]
             until_ms = cut_ms if cut_ms < end_ms else self._now_ms
             _, self._evaluations[span] = yield from self.evaluate([start_ms, *inner, end_ms], until_ms)
-        return EarlierSpan(self._evaluations[span], start_ms, f"until {self.clock(cut_ms)}" if cut_ms < end_ms else "")
+        return EarlierSpan(
+            self._evaluations[span], start_ms, f"until {self._calendar.clock(cut_ms)}" if cut_ms < end_ms else ""
+        )

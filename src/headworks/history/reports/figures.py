@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from typing import NamedTuple, get_args
 
 from headworks.history.reports.cells import NoteKind, Totals, rounded
-from headworks.history.reports.periods import Cell
+from headworks.history.reports.periods import Calendar, Cell
 from headworks.history.reports.tallies import Tally
 from headworks.model.history.formulas import Formula, evaluate, parse_formula
 from headworks.model.history.reports import BAND, KEY, SHIFT, TOTAL, Lag, MeasureSpec, ReportSpec, compared_names
@@ -22,6 +22,7 @@ from headworks.signals.grouping import Group
 from headworks.signals.index import natural
 
 IN_PROGRESS, GAP = "in progress", "gap in the history"
+NEW_PRICE = "price changes within the period"
 GUESSES = frozenset(get_args(NoteKind)) - {"missing", "unpriced"}  # the coverage shows these two
 ALL: Group = ()
 
@@ -113,12 +114,12 @@ class Evaluation:
         self,
         report: ReportSpec,
         tally: Tally,
-        clock: Callable[[int], str],
+        calendar: Calendar,
         earlier: Mapping[Lag, Earlier] | None = None,
         declared: Declared | None = None,
     ) -> None:
-        self._declared = declared
-        self._report, self._tally, self._clock, self._earlier = report, tally, clock, earlier or {}
+        self._report, self._tally, self._calendar = report, tally, calendar
+        self._earlier, self._declared = earlier or {}, declared
         self._compared = compared_names(report.measures)
         self.sheet = cache(self._sheet)
 
@@ -180,7 +181,8 @@ class Evaluation:
         return dict(remarks)
 
     def _read(self, measure: MeasureSpec, totals: Totals, names_keys: bool) -> Figures:
-        remarks = {cell: list(totals.remarks(cell, self._clock, names_keys=names_keys)) for cell in totals.notes}
+        clock = self._calendar.clock
+        remarks = {cell: list(totals.remarks(cell, clock, names_keys=names_keys)) for cell in totals.notes}
         times = totals.times() if measure.peak_s else ()
         return Figures(totals.results(), totals.coverages(), remarks, totals.noted(GUESSES), times)
 
@@ -214,8 +216,27 @@ class Evaluation:
             self._replace_by_declared(sheet, measure.name, level, self._declared)
         elif measure.total == "sum" and level != ROWS:
             _replace_by_sums(sheet, measure.name, self._finer(sheet, level, ROWS))
+        elif measure.prices:
+            self._apply_prices(sheet, measure)
         elif not level.has_own_periods:
             self._rate_presence(sheet, measure.name, [name for name in names if name not in self._compared], level)
+
+    def _apply_prices(self, sheet: Sheet, measure: MeasureSpec) -> None:
+        """The cost of a peak. It has the price at the start of its period."""
+        starts = list(map(self._calendar.price_start, measure.prices))
+        for number, cell in enumerate(sheet.cells):
+            count = bisect_right(starts, cell.start_ms)
+            for figures in (group[measure.name] for group in sheet.groups.values()):
+                if (peak := figures.values[number]) is None:
+                    continue
+                if not count:
+                    figures.values[number], figures.coverages[number] = None, 0.0
+                    figures.remark(number, "no price")
+                    continue
+                figures.values[number] = rounded(peak * measure.prices[count - 1].amount)
+                if count < bisect_left(starts, cell.end_ms):
+                    figures.remark(number, NEW_PRICE)
+                    figures.guessed.add(number)
 
     def _finer(self, sheet: Sheet, level: Level, finer: Level) -> Iterator[_Part]:
         """Each group and cell of a sheet, once with the figures and the number of each finer cell within it."""
@@ -289,6 +310,7 @@ def _replace_by_sums(sheet: Sheet, name: str, rows: Iterable[_Part]) -> None:
         total.values[cell] = rounded(sum(values)) if values else None
         if any(part in row.guessed for row, part in parts):
             total.guessed.add(cell)
+            total.remark(cell, *(NEW_PRICE for row, part in parts if NEW_PRICE in row.remarks.get(part, ())))
         if len(values) < len(parts):
             _lower(total, cell, len(values), len(parts), "no value in {:,} of {:,} rows")
 

@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeVar
 
 from headworks.errors import Refused
 from headworks.history.reports.resolution import Resolution
-from headworks.model.history.reports import DAY_MINUTES, SHIFT, TOTAL, ShiftSpec, period_minutes
+from headworks.model.history.reports import DAY_MINUTES, SHIFT, TOTAL, PriceSpec, ShiftSpec, period_minutes
 
 MINUTE_MS = 60_000
 PERIODS_MAX = 200_000
@@ -96,6 +96,14 @@ class Calendar(NamedTuple):
     def local(self, time_ms: int) -> datetime:
         """An instant in the zone."""
         return datetime.fromtimestamp(time_ms / 1000, self.zone)
+
+    def clock(self, time_ms: int) -> str:
+        """An instant as notes have it."""
+        return f"{self.local(time_ms):%Y-%m-%d %H:%M}"
+
+    def price_start(self, price: PriceSpec) -> int:
+        """A dated price applies from the start of the report's day."""
+        return max(0, self.instant(price.since, self.day_starts_minute)) if price.since else 0
 
     def _days(self, span: range, margin_days: int) -> Iterator[date]:
         first, last = (self.local(time_ms).toordinal() for time_ms in (span.start, span.stop))

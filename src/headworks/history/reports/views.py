@@ -44,8 +44,7 @@ def _prices_by_start(
     """None before the first date."""
     sheets = dict[int, dict[str, float]]({0: {}})
     for price in measure.prices:
-        since_ms = max(0, calendar.instant(price.since, calendar.day_starts_minute)) if price.since else 0
-        sheets.setdefault(since_ms, {})[price.band] = price.amount
+        sheets.setdefault(calendar.price_start(price), {})[price.band] = price.amount
     bands = calendar.timetable(report.bands, range(grid.start_ms, grid.end_ms)) or {0: ""}
     dates_ms, band_starts_ms = sorted(sheets), sorted(bands)
     prices, previous = dict[int, float | None]({0: None}), None

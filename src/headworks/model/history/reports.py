@@ -62,7 +62,8 @@ class MeasureSpec(msgspec.Struct, frozen=True):
     """One column of a report. `expression` is in DuckDB's SQL, and `key` is a glob pattern.
 
     With `prices`, the column has the cost of the measure. With `peak_s`, it has its highest rate in such an interval.
-    The `expression` of a derived measure is a formula, or the name of the measure that it compares.
+    The `expression` of a derived measure is a formula, or the name of the measure that it compares. A formula with
+    `prices` is the cost of a peak.
     """
 
     name: str
