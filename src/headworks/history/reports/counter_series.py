@@ -217,7 +217,7 @@ class CounterSeries(Series):
                 totals.note(cell, "estimated", key, end_ms)
             elif is_polled and increase > 0 and is_coarse(measure, end_ms - start_ms):
                 totals.note(cell, "coarse", key, end_ms)
-        is_noted = is_estimate or measure.peak_s
+        is_noted = is_estimate or guess or measure.peak_s
         if is_polled and increase > 0 and not is_noted and grid.resolution.is_too_coarse(start_ms, end_ms):
             for cell in {grid.cell_of[slot] for slot, _ in parts}:
                 totals.note(cell, "divided", key, end_ms)
