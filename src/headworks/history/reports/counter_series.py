@@ -218,8 +218,8 @@ class CounterSeries(Series):
             elif is_polled and increase > 0 and is_coarse(measure, end_ms - start_ms):
                 totals.note(cell, "coarse", key, end_ms)
         is_noted = is_estimate or guess or measure.peak_s
-        if is_polled and increase > 0 and not is_noted and grid.resolution.is_too_coarse(start_ms, end_ms):
-            for cell in {grid.cell_of[slot] for slot, _ in parts}:
+        if is_polled and increase > 0 and not is_noted:
+            for cell in grid.guessed_cells(start_ms, end_ms):
                 totals.note(cell, "divided", key, end_ms)
         if guess:  # it also concerns the cells to which it has left no increase
             is_merged_later = bool(measure.peak_s or measure.prices)  # where it must count once

@@ -209,6 +209,11 @@ class Grid:
         bounds = [start_ms, *self.edges[first : bisect_left(self.edges, end_ms, first)], end_ms]
         return [(slot, end - start) for slot, (start, end) in enumerate(pairwise(bounds), first - 1)]
 
+    def guessed_cells(self, start_ms: int, end_ms: int) -> set[int]:
+        """The cells for which two readings are too far apart."""
+        parts = self.resolution.guessed_parts(start_ms, end_ms)
+        return {self.cell_of[slot] for part in parts for slot, _ in self.parts(*part)}
+
     def edges_within(self, span: range) -> list[int]:
         """The edges that divide a span."""
         return self.edges[bisect_right(self.edges, span.start) : bisect_left(self.edges, span.stop)]

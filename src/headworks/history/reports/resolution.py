@@ -20,7 +20,6 @@ class Resolution:
     """`starts` has the boundaries of the periods. The `timetables` have shifts, bands or prices, by their start."""
 
     def __init__(self, starts: Sequence[int], timetables: Iterable[Mapping[int, object]]) -> None:
-        self._range = range(starts[0], starts[-1])
         self._divisions = [(starts, False), *((list(_changes(timetable)), True) for timetable in timetables)]
         self.step_ms_max = min(  # no step of this length is too coarse
             _step_ms_max(end_ms - start_ms, is_band)
@@ -28,19 +27,25 @@ class Resolution:
             for start_ms, end_ms in pairwise(edges)
         )
 
-    def is_too_coarse(self, start_ms: int, end_ms: int) -> bool:
-        """Whether the time between two readings is divided, and is too long for one of its parts."""
+    def guessed_parts(self, start_ms: int, end_ms: int) -> Iterator[tuple[int, int]]:
+        """The parts of the time between two readings whose share is a guess. They may overlap.
+
+        Each period is judged by itself, so that its notes do not depend on the range.
+        """
         if (step_ms := end_ms - start_ms) <= self.step_ms_max:
-            return False
+            return
         negligible_ms = NEGLIGIBLE_SHARE * step_ms
         for edges, is_band in self._divisions:
-            first = max(0, bisect_right(edges, max(start_ms, self._range.start)) - 1)
-            for from_ms, until_ms in pairwise(edges[first : bisect_left(edges, min(end_ms, self._range.stop)) + 1]):
-                length_ms, overlap_ms = until_ms - from_ms, min(until_ms, end_ms) - max(from_ms, start_ms)
+            first = max(0, bisect_right(edges, start_ms) - 1)
+            for from_ms, until_ms in pairwise(edges[first : bisect_left(edges, end_ms) + 1]):
+                part = max(from_ms, start_ms), min(until_ms, end_ms)
+                length_ms, overlap_ms = until_ms - from_ms, part[1] - part[0]
                 is_divided = min(negligible_ms, length_ms / 2) <= overlap_ms <= step_ms - negligible_ms
                 if is_divided and step_ms > _step_ms_max(length_ms, is_band):
-                    return True
-        return False
+                    if is_band:
+                        yield start_ms, end_ms
+                        return
+                    yield part
 
 
 def _step_ms_max(length_ms: int, is_band: bool) -> float:

@@ -236,15 +236,14 @@ class Series:
         has_hold = not (measure.follows_signal or measure.interval_s)  # then the readings may be events
         for time_ms in {run.first_ms, run.last_ms} if interval_ms else ():
             start_ms = time_ms - interval_ms // 2 if measure.interval_s else time_ms
-            if has_hold and not grid.resolution.is_too_coarse(start_ms, start_ms + interval_ms):
-                continue
+            guessed = grid.guessed_cells(start_ms, start_ms + interval_ms) if has_hold else None
             margin_ms = interval_ms // STRADDLING_PARTS
             inner = range(int(start_ms + margin_ms), int(start_ms + interval_ms - margin_ms))
             for slot, _ in grid.parts(inner.start, inner.stop):
                 period_start_ms, period_end_ms, *_ = grid.cells[cell := grid.cell_of[slot]]
                 is_long = interval_ms * STRADDLING_PARTS > period_end_ms - period_start_ms
                 crosses = inner.start < period_start_ms or inner.stop > period_end_ms
-                if (crosses and is_long) or self._spans_shifts(inner):
+                if (guessed is None or cell in guessed) and ((crosses and is_long) or self._spans_shifts(inner)):
                     totals.note(cell, "straddling", self._membership.key, time_ms)
 
     def _spans_shifts(self, period: range) -> bool:
