@@ -33,6 +33,7 @@ class ArchiveColumns:
         self._fields = {"key": pa.field("key", pa.string()), "time": pa.field("time", TIME)}  # by folded name
         self.mixed = set[str]()
         self.retyped = set[str]()
+        self._dropped = list[pa.Field]()
         self.include(schemas)
         self.before = self.after
 
@@ -43,8 +44,28 @@ class ArchiveColumns:
 
     @property
     def of_removed_rows(self) -> pa.Schema:
-        """`after`, with the former types of retyped columns."""
-        return pa.schema(self.before.field(field.name) if field.name in self.retyped else field for field in self.after)
+        """`after`, with the former types of retyped columns, and the dropped ones."""
+        kept = (self.before.field(field.name) if field.name in self.retyped else field for field in self.after)
+        return pa.schema([*kept, *self._dropped])
+
+    @property
+    def admitted(self) -> dict[str, str]:
+        """The former type of each widened column, and an empty string for each new one."""
+        former = {field.name: field.type for field in self.before}
+        return {
+            field.name: str(field_type_of(former[field.name])) if field.name in former else ""
+            for field in self.after
+            if field.type != former.get(field.name) and field.name not in self.retyped
+        }
+
+    def drop(self, name: str) -> None:
+        """Remove a column that has no values from all files."""
+        self._dropped.append(self._fields.pop(name.casefold()))
+        self.mixed.discard(name)
+
+    def fits(self, values: pa.ChunkedArray, target: pa.DataType | None) -> bool:
+        """Whether a type holds these values exactly. Without a type, they must all be null."""
+        return values.null_count == len(values) or (target is not None and _exactly(values, target) is not None)
 
     def of_file(self, stored: pa.Schema) -> pa.Schema:
         """The schema that a file must have afterwards."""
@@ -109,7 +130,7 @@ class ArchiveColumns:
     def convert_stored(self, rows: pa.Table, schema: pa.Schema) -> pa.Table:
         """`convert` for the rows that stay in a file. The edit has checked the values of retyped columns."""
         for index, name in enumerate(rows.column_names if self.retyped else ()):
-            if (field := self.find(name)).name in self.retyped:
+            if (field := self._fields.get(name.casefold())) and field.name in self.retyped:
                 as_queried = self._converted(rows[name], self.before.field(field.name))
                 rows = rows.set_column(index, name, self._database.try_cast(as_queried, field.type))
         return self.convert(rows, schema)

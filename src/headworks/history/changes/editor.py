@@ -197,6 +197,7 @@ def _outcome(workspace: Workspace, edit: Edit, order: ChangeOrder) -> ChangeOutc
         added=workspace.added.counts.total(),
         filled=workspace.filled,
         former_types={name: str(field_type_of(columns.before.field(name).type)) for name in sorted(columns.retyped)},
+        former_columns=columns.admitted,
     )
     outdated = outdated_files(workspace)
     has_effect = bool(periods or columns.retyped or workspace.filled or (edit.changes_types and outdated))

@@ -6,6 +6,7 @@ import os
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import chain, takewhile
 from pathlib import Path
 
 import pyarrow as pa
@@ -13,6 +14,7 @@ import pyarrow.parquet as pq
 
 from headworks.errors import Corrupt, NotFound, Refused
 from headworks.foundation.sizes import pluralize
+from headworks.history.changes.columns import is_number
 from headworks.history.changes.edits import retyped_days
 from headworks.history.changes.reconciling import RANK
 from headworks.history.changes.side_effects import read_side_effects
@@ -67,8 +69,12 @@ class Undo:
     def __init__(self, journal: Journal, number: int) -> None:
         self.number = number
         correction = self._find(journal)
-        self.changes_types = bool(correction.former_types)
-        self.period = SQL_TIME if self.changes_types else range(correction.start_ms, correction.end_ms)
+        self._former_columns = dict[str, str]()
+        for entry in reversed(journal.corrections):  # this change may have kept an earlier undo from restoring a column
+            if entry is correction or (entry.undone_by > number > entry.number and correction.added):
+                self._former_columns |= entry.former_columns
+        self.changes_types = bool(correction.former_types or self._former_columns)
+        self.period = SQL_TIME if correction.former_types else range(correction.start_ms, correction.end_ms)
 
     def _find(self, journal: Journal) -> Correction:
         correction = next((entry for entry in journal.corrections if entry.number == self.number), None)
@@ -114,6 +120,31 @@ class Undo:
         for altered, _ in retyped_days(workspace):
             if workspace.database.first(f"select 1 {altered}"):
                 raise Refused("later readings do not fit the former type", hint="convert them with --retype instead")
+        self._restore_columns(workspace)
+
+    def _restore_columns(self, workspace: Workspace) -> None:
+        """Drop the added columns and narrow the widened ones, if the remaining values allow it."""
+        columns = workspace.columns
+        stored = set(columns.before.names) - columns.retyped
+        targets = {
+            name: arrow_type_of(parse_type(former) or TEXT) if former else None
+            for name, former in self._former_columns.items()
+            if name in stored and not (former and (name in columns.mixed or not is_number(columns.find(name).type)))
+        }
+        remaining = chain(
+            workspace.states.states.tables,
+            (rows for day in workspace.added.counts for rows in workspace.added.read(day)),
+            (rows for file in workspace.files for rows in workspace.kept_rows(file, columns.after)),
+        )
+        for rows in takewhile(lambda _: targets, remaining):
+            for name in targets.keys() & rows.column_names:
+                if not columns.fits(rows[name], targets[name]):
+                    del targets[name]
+        for name, target in targets.items():
+            if target is None:
+                columns.drop(name)
+            else:
+                columns.retype(name, target)
 
     def _remove_added(self, workspace: Workspace, sets: RowSets, day: int) -> bool:
         """Returns False, and removes nothing, unless the day still has all added rows."""

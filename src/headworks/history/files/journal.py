@@ -43,6 +43,7 @@ class Correction(msgspec.Struct, omit_defaults=True):
     added: int = 0
     undone_by: int = 0
     former_types: dict[str, str] = {}  # of the columns that it has retyped
+    former_columns: dict[str, str] = {}  # the types of those that it has widened, and "" for those that it has added
     filled: Periods = []  # the gaps that a load has closed
     recomputed: Periods = []  # where a later recompute has replaced the rows
 
