@@ -1,7 +1,7 @@
 """Finds where the data of an export begins and ends: units below the header, footers, and an unfinished last line.
 
 Many finished files lack a final newline, so that alone proves nothing. The last line counts as unfinished if it has
-too few cells, or if its last cell looks like the beginning of those above it: `1.25` below `1.100000E-2`.
+too few cells, or if its last number lacks the notation of all those above it: `1.25` below `1.100000E-2`.
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ from headworks.tabular.layout import LINE_CHARACTERS_MAX, CsvRow, TableLayout, r
 
 EDGE_ROWS_MAX = 20  # of a footer, and between the header and the data
 TAIL_ROWS = 200
-EVIDENCE_ROWS_MIN, EVIDENCE_DIGITS_MIN = 10, 6  # fewer may agree by chance
+EVIDENCE_DIGITS_MIN = 6  # fewer may agree by chance
 WINCC_COUNT = "$RT_COUNT$"
 _FRACTION = re.compile(r"[-+]?\d+[.,](\d+)([eE][-+]?\d+)?")
+_SUMMARY = re.compile(r"\b(tota|sum|gesamt|av(g|er)|mean|mittel|min|max|count)", re.IGNORECASE)
 _BROKEN_NUMBER = re.compile(r"[-+]?\d+([.,]|([.,]\d+)?[eE][-+]?)|[-+]")
 
 
@@ -31,6 +32,7 @@ class Extent(NamedTuple):
     layout: TableLayout
     warnings: list[str]
     unfinished_line: int = 0
+    footer: Sequence[str] = ()
 
 
 def data_extent(file: IO[str], layout: TableLayout, *, has_times: bool) -> Extent:
@@ -56,7 +58,9 @@ def data_extent(file: IO[str], layout: TableLayout, *, has_times: bool) -> Exten
         label = next(filter(None, labelled[0]))
         warnings.append(f"skipped a footer of {pluralize(len(labelled), 'row')} that begins with {label[:40]!r}")
     if footer or not lines or lines[-1].endswith(("\n", "\r")):
-        return Extent(layout._replace(end_line=count - footer), warnings)
+        return Extent(
+            layout._replace(end_line=count - footer), warnings, 0, [" ".join(cells)[:500] for cells in labelled]
+        )
     above = [cells for cells in rows_below[:-1] if len(cells) >= len(layout.names) and any(cells)]
     is_finished = _is_finished(lines, rows_below[-1], above, len(layout.names))
     if is_finished is None:
@@ -106,6 +110,9 @@ def _footer_length(lines: Sequence[str], rows: Sequence[list[str]], dated: Seque
         has_time = any(text[:1].isdigit() or DATE_AND_TIME.fullmatch(text) for text in times)
         is_set_apart = number < len(rows) and not any(rows[-number - 1])
         is_marked = is_set_apart or not re.match(r"[-+]?\d", label)
+        has_readings = not any(times) and any(re.match(r"[-+]?\d", cell) for cell in cells)
+        if has_readings and len(cells) > max(dated, default=0) and not (is_set_apart or _SUMMARY.search(label)):
+            is_marked = False
         is_footer = dated and not has_time and is_marked and line.count('"') % 2 == 0
         if label != WINCC_COUNT and not is_footer:
             break
@@ -143,6 +150,4 @@ def _is_cut(last: str, earlier: Sequence[str]) -> bool:
         has_exponents = all(match and match[2] for match in fractions)
         if has_exponents or (is_padded and len(own[1] or "") < len(decimals[0])):
             return True
-    whole = re.split("[.,]", earlier[-1])[0]
-    is_short = len(last) < len(whole) and all(len(text) > len(last) for text in earlier)
-    return len(earlier) >= EVIDENCE_ROWS_MIN and is_short and whole.startswith(last)
+    return False

@@ -12,6 +12,7 @@ import shlex
 import tempfile
 from collections.abc import Iterable
 from contextlib import ExitStack
+from datetime import UTC
 from itertools import islice, takewhile
 from typing import IO, NamedTuple
 
@@ -23,15 +24,20 @@ from headworks.tabular.decoding import FALLBACK, detect_encoding
 from headworks.tabular.endings import data_extent, line_ends
 from headworks.tabular.influx import is_influx, joined_tables
 from headworks.tabular.layout import DELIMITERS, CsvOptions, CsvRow, TableLayout, detect_layout, numbered, read_rows
+from headworks.tabular.stated_zones import stated_zone
 
-TITLE_ROWS_MAX = 50
+TITLE_ROWS_MAX, NOTE_ROWS_MAX = 50, 200
 WORKBOOK_BYTES_MAX = 64 << 20
 PADDED_CELLS_MAX = 20_000_000
+ERROR_CELLS = ("#DIV/0!", "#N/A", "#NAME?", "#NULL!", "#NUM!", "#REF!", "#SPILL!", "#VALUE!")
 _POINT = "\ue000"  # stands for the decimal separator of a workbook's numbers until that of its texts is known
 
 
 class Export(NamedTuple):
-    """`names` has a name for each column. `preamble` has the text of the title rows."""
+    """`names` has a name for each column. `preamble` has the text of the rows around the data.
+
+    `nulls` has the cells that stand for an error.
+    """
 
     text: IO[str]
     layout: TableLayout
@@ -40,6 +46,7 @@ class Export(NamedTuple):
     warnings: list[str]
     unfinished_line: int
     days: DayColumns | None
+    nulls: tuple[str, ...]
 
 
 def open_export(
@@ -48,7 +55,7 @@ def open_export(
     """The file must be seekable. A load also takes rows of days, and repeated titles. Raises Refused."""
     warnings = list[str]()
     file.seek(0)
-    if file.read(4) == b"PK\x03\x04":
+    if is_workbook := file.read(4) == b"PK\x03\x04":
         text = _as_csv(_sheet_rows(file, options, warnings), stack)
         options = options._replace(delimiter=",")
     else:
@@ -65,13 +72,33 @@ def open_export(
     names = [name or f"column_{number}" for number, name in enumerate(layout.names, 1)]
     if len(set(names)) < len(names):
         raise Refused("two columns have the same name", hint="name the columns with --header-line and --columns")
-    rows = read_rows(text, layout.delimiter, None, strict=False)
-    titles = islice(takewhile(lambda row: row.line < layout.data_line, rows), TITLE_ROWS_MAX)
-    preamble = [" ".join(row.cells) for row in titles if row.cells[: len(names)] != layout.names]
-    preamble += [f"time zone in {names[days.start]}"] if days else []
     extent = data_extent(text, layout, has_times=has_times)
+    rows = read_rows(text, layout.delimiter, None, strict=False)
+    titles = islice(takewhile(lambda row: row.line < extent.layout.data_line, rows), NOTE_ROWS_MAX)
+    preamble = [" ".join(row.cells)[:500] for row in titles if not _is_header(row, layout, options)]
+    preamble += [f"time zone: {names[days.start]}"] if days and stated_zone(names[days.start], UTC) else []
     warnings += [*extent.warnings, *filter(None, [layout.warning])]
-    return Export(text, extent.layout, names, preamble, warnings, extent.unfinished_line, days)
+    if is_workbook:
+        _check_calculated(text, extent.layout, options)
+    nulls = ERROR_CELLS if is_workbook else ()
+    return Export(
+        text, extent.layout, names, [*preamble, *extent.footer], warnings, extent.unfinished_line, days, nulls
+    )
+
+
+def _is_header(row: CsvRow, layout: TableLayout, options: CsvOptions) -> bool:
+    titles = numbered([" ".join(cell.split()) for cell in row.cells[: len(layout.names)]])
+    return titles == layout.names or row.line == options.header_line
+
+
+def _check_calculated(text: IO[str], layout: TableLayout, options: CsvOptions) -> None:
+    from headworks.tabular.workbooks import NOT_CALCULATED
+
+    rows = read_rows(text, layout.delimiter, layout.last_line or layout.end_line)
+    for line, cells in () if NOT_CALCULATED in options.nulls else rows:
+        if line >= layout.data_line and NOT_CALCULATED in cells:
+            hint = f"save the workbook in a spreadsheet, or mark such cells invalid with `--null '{NOT_CALCULATED}'`"
+            raise Refused(f"line {line} has a formula without a stored result", hint=hint)
 
 
 def _day_layout(text: IO[str], options: CsvOptions) -> tuple[TableLayout | None, DayColumns | None]:

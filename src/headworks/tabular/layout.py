@@ -21,6 +21,7 @@ SAMPLE_ROWS = 1000
 LINE_CHARACTERS_MAX = 500_000
 REPAIRED_CELLS_MAX = 200
 _NUMBER_OR_TIME = re.compile(r"[-+]?[0-9][0-9.,:/TZ +-]*")
+_BIDDING_ZONE = re.compile(r"BZN\|")  # ENTSO-E appends this title, which has no cells
 TOTAL = re.compile(r"((grand )?totals?|sum|summe|gesamt):?", re.IGNORECASE)
 _HEADER_HINT = "specify --header-line N, or --columns a,b,c if there is no header; also check --delimiter"
 
@@ -169,6 +170,8 @@ def _layout(delimiter: str, rows: list[CsvRow], options: CsvOptions) -> TableLay
     header = rows[index]
     cells = options.columns.split(",") if options.columns else header.cells[: header.width]
     names = [" ".join(cell.split()) for cell in cells]
+    if names and _BIDDING_ZONE.match(names[-1]) and len(rows[-1].cells) == len(names) - 1:
+        names.pop()
     if len(names) < rows[min(index + 1, len(rows) - 1)].width or len(names) > len(header.cells):
         raise Refused("the number of column names does not match the number of fields", hint=_HEADER_HINT)
     data_line = header.line + bool(options.header_line or not options.columns)

@@ -13,6 +13,8 @@ from typing import NamedTuple
 
 BUILT_IN = {2: "0.00", 4: "#,##0.00", 9: "0%", 10: "0.00%", 39: "#,##0.00", 40: "#,##0.00", 43: "#,##0.00"}
 BUILT_IN |= dict.fromkeys((*range(14, 23), *range(27, 37), *range(45, 48), *range(50, 59)), "d")
+BUILT_IN[47] = "mm:ss.0"
+DRIFT_MS_MAX = 40  # a formula such as =A2+1/96 accumulates 6 ms in a year of rows
 _TOKEN = re.compile(
     r'\[(?![hms]+\])[^\]]*\]|[_*].|"(?P<quoted>[^"]*)"|\\(?P<escaped>.)'
     r"|(?P<digits>general|@|[0#? ]+/[0-9#?]+|\.?[0#?](?:[0#?.,]|\\? (?=[0#]))*(?:e[-+]0+)?)|(?P<symbol>.)",
@@ -45,7 +47,10 @@ def stored(number: float, code: str, decimal: str, epoch: datetime) -> str:
     """A reading, which is the number itself, whatever unit its format shows. A time of day has no date."""
     patterns, _, symbols = _parse(code)
     if re.search("[dmyhs]", symbols.lower()):
-        elapsed = timedelta(milliseconds=round(number * 86_400_000))
+        elapsed_ms = round(number * 86_400_000)
+        if abs(round(elapsed_ms, -3) - elapsed_ms) <= DRIFT_MS_MAX and not re.search("[sS][.,]0", code):
+            elapsed_ms = round(elapsed_ms, -3)
+        elapsed = timedelta(milliseconds=elapsed_ms)
         if not 0 <= number <= 1:
             return (epoch + elapsed).isoformat(" ").removesuffix(" 00:00:00")
         return "24:00:00" if elapsed.days else (epoch + elapsed).time().isoformat()

@@ -36,6 +36,23 @@ _OFFSET = re.compile(
 _IANA = re.compile(r"\b(Africa|America|Asia|Atlantic|Australia|Etc|Europe|Pacific|US)(/[A-Za-z_]+)+([-+]\d+)?")
 _MAY_BE_LOCAL = re.compile(r"[\dct]\) +[a-z]|dst|daylight|local|standard")  # as in Windows' `(UTC+01:00) Amsterdam`
 
+ZONE_LABEL = re.compile(
+    r"(utc|gmt|time.?zone|tz).?offset|offset (from|to) (utc|gmt)|time.?zone|time.?reference|\btz\b"
+    r"|zeitzone|tijdzone|fuseau horaire|zona horaria",
+    re.IGNORECASE,
+)
+_LONG_NAMES = {
+    "central europe(an)?": "CET CEST",
+    "(w\\.|western) europe(?= )": "CET CEST",  # as Windows calls it
+    "(?<!australian )(?<!aus )eastern": "EST EDT",
+    "(?<!australian )(?<!aus )central": "CST CDT",
+    "(?<!us )mountain": "MST MDT",
+    "(?<!sa )(?<!west )(?<!central )pacific": "PST PDT",
+}
+_UNIVERSAL = re.compile(r"universal time|greenwich mean time|\bzulu\b|(?-i:\bUT\b|(?<=[(\[])Z(?=[)\]]))", re.IGNORECASE)
+_JOINED = re.compile(r"(?<=date|time|tamp|zeit)(?=utc|gmt)|(?<=utc|gmt)(?=date|time|zeit)", re.IGNORECASE)
+_CAMEL = re.compile(r"(?<=[a-z])(?=[A-Z]{3})|(?<=[A-Z]{3})(?=[A-Z][a-z])")
+
 
 class StatedZone(NamedTuple):
     """Many programs write `CET` all year. Then `local` is the zone with daylight saving time that may be meant."""
@@ -49,10 +66,13 @@ def stated_zone(text: str, own: tzinfo) -> StatedZone | None:
     with suppress(ValueError):
         if match := _IANA.search(text):
             return StatedZone(parse_zone(match[0]))
+    text = _abbreviated(text)
     if match := _OFFSET.search(text.lower()):
         offset = timedelta(hours=int(match[2] or 0), minutes=int(match[3] or 0))
         fixed = timezone(offset if match[1] == "+" else -offset)
-        return StatedZone(fixed, own if _MAY_BE_LOCAL.search(text.lower()) else None)
+        place = stated_zone(text[match.end() :], own) if _NAME.search(text[match.end() :]) else None
+        local = (place.local or place.zone) if place else own
+        return StatedZone(fixed, local if _MAY_BE_LOCAL.search(text.lower()) else None)
     if not (names := [_GERMAN.get(name, name) for name in _NAME.findall(text)]):
         return None
     year = datetime.now(UTC).year
@@ -62,6 +82,40 @@ def stated_zone(text: str, own: tzinfo) -> StatedZone | None:
         return StatedZone(local)
     fixed = timezone(_offsets_by_name(local, year)[names[0]])
     return StatedZone(fixed, own if names[0] in _SEVERAL_MEANINGS else local)
+
+
+def _abbreviated(text: str) -> str:
+    """Separate the words of `DateUTC`, and shorten `Eastern Time` to `EST/EDT`."""
+    text = _CAMEL.sub(" ", _JOINED.sub(" ", text))
+    for region, names in _LONG_NAMES.items():
+        standard, summer = names.split()
+        for season, name in (("standard ", standard), ("(daylight|summer) ", summer), ("", f"{standard}/{summer}")):
+            text = re.sub(rf"(?i)\b{region} {season}time\b(?! \(mexico)", name, text)
+    return text if _OFFSET.search(text.lower()) else _UNIVERSAL.sub("UTC", text)
+
+
+def labelled_value(note: str) -> str | None:
+    """The text after a label such as `Time zone:`, with a bare number as an offset. None without a label."""
+    if not (label := ZONE_LABEL.search(note)):
+        return None
+    value = note[label.end() :].strip(" :=\t")
+    number = re.sub(r"^[(\[]?(h|hours?)[)\]]?[ :=]*| ?(h|hours?)$", "", value)
+    return offset_text(number) or value
+
+
+def offset_text(number: str) -> str:
+    """`-5`, `-0500` or `-5.0` as `-05:00`. Empty for other text."""
+    match = re.fullmatch(r"([-+]?)(0?\d|1[0-4])(?:[.,](0+|50?|75))?", number)
+    if match:
+        return f"{match[1] or '+'}{match[2]:0>2}:{round(float('0.' + (match[3] or '0')) * 60):02}"
+    match = re.fullmatch(r"([-+])(0\d|1[0-4]|\d(?=:)):?(00|30|45)", number)
+    return f"{match[1]}{match[2]:0>2}:{match[3]}" if match else ""
+
+
+def is_zone(text: str, own: tzinfo) -> bool:
+    """Whether a cell is nothing but a zone."""
+    is_whole = _NAME.fullmatch(text) or _IANA.fullmatch(text) or _OFFSET.fullmatch(text.lower())
+    return bool(is_whole and stated_zone(text, own))
 
 
 @lru_cache(maxsize=1024)

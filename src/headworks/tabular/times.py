@@ -8,42 +8,61 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Collection, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 
+from headworks.errors import Refused
 from headworks.model.signals.device_values import NUMERIC, UNITS_PER_S, example, parse_time
 from headworks.tabular.columns import BadCell
 from headworks.tabular.dates import DATE_AND_TIME, is_same_day, parse_in_order, pattern_of, possible_orders
-from headworks.tabular.stated_zones import standard_offset, stated_zone, usual_zone, zone_named, zone_option
+from headworks.tabular.stated_zones import (
+    StatedZone,
+    labelled_value,
+    standard_offset,
+    stated_zone,
+    usual_zone,
+    zone_named,
+    zone_option,
+)
+from headworks.tabular.time_parts import DIRECTIVES, TimeParts
 
 EPOCH, MS = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
 _END_OF_DAY = re.compile(r"(?<![\d:.])24(?=[:.]00)|24(?=(00){0,2}$)")
 _ZONE_NAME = re.compile(r"(?<![A-Za-z])(?!AM|PM)([A-Z]{3,5})(?![A-Za-z])(?!.*[A-Z]{3})")
-_ZONE_TITLE = re.compile(r"time.?zone|zeitzone|\btimes? (are )?in\b", re.IGNORECASE)
+_TIMES_IN = re.compile(r"\b(time|timestamp|date)s? (are )?in\b", re.IGNORECASE)
+_LOCAL = re.compile(r"(local( time)?|lokal|ortszeit)?", re.IGNORECASE)
+_PASS = re.compile(r"(?<= )0?(\d)([AB])(?=:\d\d)")  # German utilities write the repeated hour as 2A and 2B
+HOUR_MS = 3_600_000
 
 
 class TimeReader:
-    """`columns` have the time. `zone` and `pattern` are those of `--field time=`, and `default` is the platform's zone.
+    """`parts` has the columns. `zone` and `pattern` are those of `--field time=`, and `default` is the platform's zone.
 
     Set `has_ends` if the times are the ends of intervals: the last one before a clock change may then still have the
     old offset, as in 01:45, 02:00, 03:15. Methods raise BadCell.
     """
 
     def __init__(
-        self, columns: Sequence[str], default: tzinfo, zone: tzinfo | None, pattern: str, preamble: Sequence[str] = ()
+        self, parts: TimeParts, default: tzinfo, zone: tzinfo | None, pattern: str, preamble: Sequence[str] = ()
     ) -> None:
+        columns = parts.columns
         self._columns, self._declared, self.pattern = columns, zone, pattern
         self.zone, self.has_ends, self.warning = zone or default, False, ""
         self.detected_pattern = ""  # of the first time, without a `pattern`
         self._orders = list[str]()  # several while all dates so far are like 01/01/2026
         self._statement, self._stated = "", self.zone  # the two zones must agree on each time
         literals = re.sub("(?<![A-Z])Z$", " UTC", re.sub("%.", " ", pattern))
-        notes = () if zone else filter(_ZONE_TITLE.search, preamble)
+        self._counted_days = dict[str, int]()  # the number of hours, if they may not be those of the clock
+        self._unknown_note = self._unused_note = ""
+        self._check_complete(parts)
+        notes = () if zone else (*preamble, *parts.notes)
         for text in (literals, " ".join(columns), *notes):
-            if not (stated := stated_zone(text, self.zone)):
-                continue
             is_note = text not in (literals, " ".join(columns))
+            if not (stated := self._zone_of_note(text) if is_note else stated_zone(text, self.zone)):
+                continue
+            self._unknown_note = self._unused_note = ""
             if is_note and stated.zone == standard_offset(self.zone, datetime.now(UTC).year) != UTC:
                 stated = stated._replace(local=self.zone)  # portals name a zone by its offset in winter
             if zone and text is literals:  # some devices append a Z to local times
@@ -53,9 +72,55 @@ class TimeReader:
                 self.zone = zone or stated.local or stated.zone
             break
 
+    def _zone_of_note(self, note: str) -> StatedZone | None:
+        """Only a label shows that a zone applies to the rows, and not to the time of the export, for example."""
+        value = labelled_value(note)
+        stated = stated_zone(value or note, self.zone) if value != "" else None
+        if value is not None and not stated and not _LOCAL.fullmatch(value):
+            self._unknown_note = self._unknown_note or note
+        if value is None and stated and not _TIMES_IN.search(note):
+            self._unused_note = self._unused_note if self.zone in stated else note
+            return None
+        return stated
+
+    def _check_complete(self, parts: TimeParts) -> None:
+        """A format cannot be applied to further columns by itself."""
+        if not parts.omitted:
+            return
+        pattern = " ".join([self.pattern, *map(DIRECTIVES.__getitem__, parts.omitted.values())])
+        self._columns = [*self._columns, *parts.omitted]
+        remedy = self.remedy(pattern=pattern.replace("%H", "%I") if "%p" in pattern else pattern)
+        raise Refused(f"the column {example(next(iter(parts.omitted)))} is part of the time", hint=f"use {remedy}")
+
+    def count_hours(self, texts: Iterable[str]) -> bool:
+        """Takes all times of a file with hour numbers, and returns whether they run from 1 to 24.
+
+        On the day of a clock change, they may run to 23 or 25. They then count the hours since midnight.
+        """
+        by_day = defaultdict[str, set[int]](set)
+        for match in filter(None, (re.fullmatch(r"(.+) (\d\d?):00", text) for text in texts)):
+            by_day[match[1]].add(int(match[2]))
+        first = 0 if any(0 in hours for hours in by_day.values()) else 1
+        for day, hours in by_day.items():
+            if max(hours) == 24 + first or hours == set(range(first, 23 + first)):
+                self._counted_days[day] = max(hours) + 1 - first
+        return bool(first) and any(max(hours) >= 24 or len(hours) == 23 for hours in by_day.values())
+
+    def _counted(self, text: str) -> tuple[int, int] | None:
+        day, _, clock = text.rpartition(" ")
+        if not (count := self._counted_days.get(day)):
+            return None
+        midnight = self._parsed(day)[0]
+        start_ms, end_ms = (self.localized(midnight + timedelta(days), day)[0] for days in (0, 1))
+        return (
+            (start_ms + int(clock.partition(":")[0]) * HOUR_MS,) * 2 if end_ms - start_ms == count * HOUR_MS else None
+        )
+
     def detect(self, texts: Collection[str]) -> None:
         """Call this with some distinct times first. They should show which part of a date is the day."""
-        if self.pattern or len(self._orders) == 1 or not (orders := possible_orders(texts)):
+        if self.pattern or len(self._orders) == 1:
+            return
+        if not (orders := possible_orders(texts := [_PASS.sub(r"0\1", text) for text in texts])):
             return
         self._orders = orders
         if len(orders) == 1:
@@ -66,7 +131,13 @@ class TimeReader:
         if not text:
             raise BadCell("the time is missing", text, "fill it in, or delete the row")
         try:
+            if counted := self._counted(text):
+                return counted
+            if not self.pattern and (match := _PASS.search(text)):
+                return (self.instants(_PASS.sub(r"0\1", text))[match[2] == "B"],) * 2
             moment, name = self._parsed(text)
+            if name == "DST":  # marks either pass of the repeated hour, depending on the program
+                return self.localized(moment, text)
             if name and not (named := zone_named(name, self.zone, moment.year)):
                 raise self._unknown_zone(text, name)
             if moment.tzinfo:
@@ -100,6 +171,12 @@ class TimeReader:
 
     def localized(self, moment: datetime, text: str) -> tuple[int, int]:
         """The instants of a local time. Raises OverflowError."""
+        if self._unknown_note:
+            hint = f"name the zone of the times, as in {self.remedy(zone=self.zone)}"
+            raise BadCell(f"the zone in {example(self._unknown_note)} is not understood", text, hint)
+        self._warn_of_unused_note()
+        if counted := self._counted(text):
+            return counted
         first_ms, second_ms = _both(moment, self.zone)
         if self._stated is not self.zone and _both(moment, self._stated) != (first_ms, second_ms):
             hint = f"use {self.remedy(zone=self._stated)}"
@@ -115,6 +192,11 @@ class TimeReader:
                 return earlier_ms + 1, later_ms + 1
         return first_ms, second_ms
 
+    def _warn_of_unused_note(self) -> None:
+        if self._unused_note and not self.warning:
+            self.warning = f"the file mentions {example(self._unused_note)}, but its times are read in {self.zone}; "
+            self.warning += "for another zone, add `zone=` to the --field `time`"
+
     def is_end_of_repetition(self, second_ms: int) -> bool:
         """Whether a time with two instants is the end of the repeated hour, which `has_ends` makes ambiguous."""
         return not (EPOCH + second_ms * MS).astimezone(self.zone).fold
@@ -123,7 +205,8 @@ class TimeReader:
         """The offset of a period of local time, or None if its times need `localized`."""
         edges = (edge.replace(fold=fold) for edge in (start - MS, end) for fold in (0, 1))
         offset, *others = {zone.utcoffset(edge) for edge in edges for zone in (self.zone, self._stated)}
-        return None if others or offset is None else offset // MS
+        self._warn_of_unused_note()
+        return None if others or offset is None or self._unknown_note else offset // MS
 
     def remedy(self, *, zone: tzinfo | None = None, pattern: str | None = None) -> str:
         """The option that changes one setting, and keeps the others."""
@@ -167,8 +250,13 @@ def with_zone_names(definition: str) -> str:
 
 
 def time_columns_of(path: str, names: Collection[str]) -> list[str]:
-    """`Day+Clock` stands for two columns."""
-    return [path] if path in names else path.split("+")
+    """`Day+Clock` stands for two columns. A title may have a plus itself, as in `Time, GMT+02:00`."""
+    pieces, columns = path.split("+"), list[str]()
+    while pieces:
+        count = next((count for count in range(len(pieces), 1, -1) if "+".join(pieces[:count]) in names), 1)
+        columns.append("+".join(pieces[:count]))
+        del pieces[:count]
+    return columns
 
 
 def quoted_path(column: str) -> str:

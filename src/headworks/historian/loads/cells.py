@@ -42,7 +42,7 @@ class CsvCells:
         self._text, self._layout = export.text, export.layout
         self._size_bytes = self._text.seek(0, os.SEEK_END)
         self.delimiter, self.names, self.days = self._layout.delimiter, export.names, export.days
-        self.preamble, self.warnings = export.preamble, export.warnings
+        self.preamble, self.warnings, self.nulls = export.preamble, export.warnings, export.nulls
         if line := export.unfinished_line:
             self.warnings.append(f"skipped line {line}, which looks unfinished; `--last-line {line}` loads it")
         rows = list(islice(self._rows(), min(SAMPLE_ROWS, CHUNK_CELLS // len(self.names) + 1)))
@@ -156,7 +156,7 @@ def _counting(first: int, count: int) -> pa.Array:
 class ParquetCells:
     """Like `CsvCells`, but the cells have types."""
 
-    delimiter, unit, days = "", "row", None
+    delimiter, unit, days, nulls = "", "row", None, ()
 
     def __init__(self, file: IO[bytes]) -> None:
         self._reader = pq.ParquetFile(file, pre_buffer=False, buffer_size=1 << 16)

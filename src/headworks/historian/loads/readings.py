@@ -146,15 +146,19 @@ class _Export:
         zone: tzinfo,
     ) -> None:
         options = with_known_layout(options, cells.names, rules)
-        self._options = options._replace(csv=options.csv._replace(delimiter=cells.delimiter))
+        nulls = (*options.csv.nulls, *cells.nulls)
+        self._options = options._replace(csv=options.csv._replace(delimiter=cells.delimiter, nulls=nulls))
         self.shape = ExportShape(cells.sample, options, rules, has_days=bool(cells.days))
         self._unit, self._days = cells.unit, cells.days
         time_rule = rules.get("time") or parse_rule("time", "")
         if not time_rule.zone and (names := cells.int96_names.intersection(self.shape.time_columns)):
             hint = f"declare the zone; Spark and Hive write UTC, so add `--field 'time={min(names)} zone=UTC'`"
             raise Refused(f"{example(min(names))} has the type INT96, which may be UTC or local time", hint=hint)
-        self._times = TimeReader(self.shape.time_columns, zone, time_rule.zone, time_rule.pattern, cells.preamble)
+        self._times = TimeReader(self.shape.time_parts, zone, time_rule.zone, time_rule.pattern, cells.preamble)
         self._is_ending = any(map(ENDING.search, self.shape.time_columns))
+        if self.shape.time_parts.has_hour_numbers and not cells.days:
+            texts = (text for table in cells for text in self.shape.time_cells(table).unique().to_pylist())
+            self._is_ending |= self._times.count_hours(texts)
         self._times.has_ends = bool(options.stamp_offset_ms or self._is_ending) and not cells.days
         self._row_times = RowTimes(self._times, self.shape, options, cells.unit)
         self.tables: Iterable[pa.Table] = cells
@@ -217,6 +221,7 @@ class _Export:
         yield from (reader.column.warning for readers in self._readers.values() for reader in readers)
         yield self._times.warning
         yield self.shape.warning
+        yield shape.time_parts.warning
         yield self.shape.quality.warning if self.shape.quality else self.shape.undeclared.warning
         for reader in (reader for readers in self._readers.values() for reader in readers if reader.marker_in_text):
             marker = reader.marker_in_text.strip()

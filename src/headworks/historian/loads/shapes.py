@@ -21,13 +21,14 @@ from headworks.errors import Refused
 from headworks.historian.loads.cells import LINE, VALUE, stripped
 from headworks.historian.loads.names import NewName
 from headworks.historian.loads.quality import QualityColumn, UndeclaredQualities, means_good
-from headworks.historian.loads.time_columns import PANDAS_INDEX, Sample, find_time_columns, zone_column
+from headworks.historian.loads.time_columns import PANDAS_INDEX, find_time_columns
 from headworks.history.changes.columns import COLUMNS_MAX
 from headworks.model.signals.device_values import example
 from headworks.model.signals.validity import QUALITY
 from headworks.tabular.columns import BLANKS, possible_numbers
 from headworks.tabular.dates import DATE_AND_TIME
 from headworks.tabular.layout import CsvOptions
+from headworks.tabular.time_parts import Sample, TimeParts
 from headworks.tabular.times import time_columns_of
 
 LABELS_MAX = 10
@@ -94,7 +95,9 @@ class ExportShape:
         self._pattern = _compiled(options.signals or "{field}")
         self._has_format = "time" in rules and bool(rules["time"].pattern)
         self._is_wincc = _WINCC.issubset(names)
-        self.time_columns = self._find_time(rules.get("time"))
+        self.time_parts = self._find_time(rules.get("time"))
+        self.time_columns = self.time_parts.columns
+        self._tags = dict[tuple[str, ...], dict[str, str]]()  # of InfluxDB, by key and signal
         self._signal_names: Mapping[str, NewName] = {}
         self._key_names: Mapping[str, NewName] = {}
         self.unlisted, self.events = set[str](), 0
@@ -132,16 +135,15 @@ class ExportShape:
     def _listing(self) -> str:
         return f"the columns are {', '.join(self._names)[:500]}"
 
-    def _find_time(self, rule: FieldRule | None) -> list[str]:
+    def _find_time(self, rule: FieldRule | None) -> TimeParts:
         if rule and (path := rule.path[0]) != "time":
             columns = list(map(self._existing, time_columns_of(path, self._names)))
         else:
             columns = find_time_columns(self._sample)
-        cells = self._sample[columns[-1]]
-        is_local = cells and re.search(r"(^|[ T])\d\d?:[\d:.]+( ?[AP]M)?$", cells[0])
-        return (
-            columns + zone_column(self._sample) if is_local and not (rule and (rule.zone or rule.pattern)) else columns
-        )
+        parts = TimeParts(columns, self._sample, has_format=self._has_format, has_zone=bool(rule and rule.zone))
+        if parts.is_range and self._options.stamp_offset_ms:
+            raise Refused("its times are ranges, which are stored at their start", hint="omit --stamped end")
+        return parts
 
     def _find_key(self, column: str | None) -> str:
         """`--names` renames the keys, unless it has fields or is the only source of keys. Then it lists the signals."""
@@ -238,9 +240,13 @@ class ExportShape:
     def time_cells(self, cells: pa.Table) -> pa.Array:
         """A date and a time of day, which may be just the hour, are joined by a space."""
         parts = [cells[name] for name in self.time_columns]
-        if not parts[1:]:
+        if not parts[1:] and self.time_parts.is_plain:
             return parts[0].combine_chunks()
         texts = list(map(stripped, parts))
+        if not self.time_parts.is_plain:
+            encoded = pc.binary_join_element_wise(*texts, "\0").dictionary_encode()
+            joined = (self.time_parts.join(text.split("\0")) for text in encoded.dictionary.to_pylist())
+            return pa.array(joined, pa.string()).take(encoded.indices)
         if not self._has_format:
             texts[1] = pc.replace_substring_regex(texts[1], r"^(\d\d?)$", r"\1:00")
         return pc.utf8_trim_whitespace(pc.binary_join_element_wise(*texts, " "))
@@ -266,11 +272,27 @@ class ExportShape:
         if self._key_column and (index := pc.index(keys, "").as_py()) >= 0:
             message = f"line {lines[index]} has no value in the key column {example(self._key_column)}"
             raise Refused(message, hint="fill it in, or delete the row")
+        if self._options.signal_column == "_field":
+            self._check_tags(cells)
         self.undeclared.observe(cells)
         qualities = self.quality.rate(stripped(cells[self.quality.name])) if self.quality else None
         rows = Frame(keys, times_ms, lines, {}, qualities)
         frames = self._by_signal(cells, rows) if self._options.signal_column else self._by_title(cells, rows)
         return map(self._renamed, frames) if self._key_names else frames
+
+    def _check_tags(self, cells: pa.Table) -> None:
+        """In InfluxDB, each measurement and each value of a tag has its own series."""
+        identity = list(filter(None, [self._key_column, "_field"]))
+        tags = [name for name in self._others if name != self._value_column]
+        distinct = cells.group_by([*identity, *tags], use_threads=False).aggregate([(LINE, "min")])
+        for row in distinct.to_pylist():
+            first = self._tags.setdefault(tuple(row[name] for name in identity), row)
+            if name := next((name for name in tags if row[name] != first[name]), None):
+                hint = f"load one at a time, as with `--only {shlex.quote(f'{name}={first[name]}')}`, "
+                hint += "and give each its own key or --field; to merge them, repeat --only"
+                series = f"{example(first[name])} and {example(row[name])} of {example(name)}"
+                message = f"line {row[LINE + '_min']}: {series} would merge in the field {example(row['_field'])}"
+                raise Refused(message, hint=hint)
 
     def _renamed(self, frame: Frame) -> Frame:
         encoded, names = frame.keys.dictionary_encode(), self._key_names

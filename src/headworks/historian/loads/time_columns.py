@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from headworks.errors import Refused
-from headworks.tabular.dates import CLOCK, DATE_AND_TIME
+from headworks.tabular.dates import CLOCK
+from headworks.tabular.time_parts import MINUTE, Sample, has_date
 from headworks.tabular.times import quoted_path
 
 PANDAS_INDEX = "__index_level_0__"  # the unnamed index of a table
 ENDING = re.compile(r"(hour|interval|period).?end(ing)?\b|^HE$", re.IGNORECASE)
 _TITLES = ("time", "timestamp", "datetime", "date", "_time", "t_stamp")
 _START = re.compile(r"(?<![a-z])(?i:start|from|beginn?|von|van)(?![a-z])|[a-z](Start|From)")
+_CLOCK_TITLE = re.compile(r"(time|uhrzeit|zeit|tijd)( ?[,(\[].*| (utc|gmt).*)?", re.IGNORECASE)
 _HOUR = re.compile(r"hour|hr|stunde|hora|heure|uur|ora", re.IGNORECASE)
-_ZONE = re.compile(r"time.?zone|tz|zeitzone|utc.?offset", re.IGNORECASE)
-Sample = Mapping[str, Sequence[str]]  # the cells of the first rows, by column
 
 
 def find_time_columns(sample: Sample) -> list[str]:
@@ -38,18 +38,12 @@ def find_time_columns(sample: Sample) -> list[str]:
     )
 
 
-def zone_column(sample: Sample) -> list[str]:
-    """The column that states the zone of each local time, if any."""
-    titled = (name for name, cells in sample.items() if _ZONE.fullmatch(name) and cells)
-    return [name for name in titled if re.fullmatch(r"[A-Z][\w/:+-]+|[-+]\d\d:\d\d", sample[name][0])][:1]
-
-
 def _dated(sample: Sample) -> list[str]:
     return [name for name, cells in sample.items() if _dates(cells)]
 
 
 def _dates(cells: Sequence[str]) -> bool:
-    return bool(cells and DATE_AND_TIME.fullmatch(cells[0]))
+    return bool(cells and has_date(cells[0]))
 
 
 def _are_clocks(cells: Sequence[str]) -> bool:
@@ -59,12 +53,14 @@ def _are_clocks(cells: Sequence[str]) -> bool:
 def _with_clock(name: str, sample: Sample) -> list[str]:
     """A time of day follows a bare date. It is a field, such as the sunrise, if no date has several."""
     names = list(sample)
-    if not (_dates(sample[name]) and ":" not in sample[name][0]):
+    if not (_dates(sample[name]) and not re.search(r":|[Kk]l\.", sample[name][0])):
         return [name]
     for following in names[names.index(name) + 1 :][:2]:
         cells = sample[following]
         is_hour = (ENDING.search(following) or _HOUR.fullmatch(following)) and cells[0].isdecimal()
         has_several = len(set(zip(sample[name], cells, strict=True))) > len(set(sample[name]))
-        if (is_hour or _are_clocks(cells)) and (has_several or name.lower() not in _TITLES):
+        has_minutes = is_hour and any(map(MINUTE.fullmatch, names[names.index(following) + 1 :][:1]))
+        is_evident = has_several or has_minutes or _CLOCK_TITLE.fullmatch(following)
+        if (is_hour or _are_clocks(cells)) and (is_evident or name.lower() not in _TITLES):
             return [name, following]
     return [name]

@@ -42,11 +42,13 @@ from headworks.tabular.columns import BLANKS, BadCell, Column, resolve_types
 from headworks.tabular.exports import open_export
 from headworks.tabular.layout import CsvOptions
 from headworks.tabular.repeated_hour import RepeatedTime, resolve_in_sequence
+from headworks.tabular.time_parts import TimeParts
 from headworks.tabular.times import TimeReader, time_columns_of, with_zone_names
 
 RECORD_BYTES_MAX = 1_000_000  # below Kafka's default message size limit
 BATCH_BYTES = 400_000
 SAMPLE_ROWS = 100_000  # show the order of day and month
+PART_ROWS = 200  # show which columns are part of the time
 _NO_TIME = "none"
 _INSTANT = "hw_instant"  # the member that passes a row's time to the interpreter
 
@@ -61,6 +63,7 @@ class CsvTable:
         self._resources = ExitStack()
         export = open_export(file, options, self._resources, has_times=bool(time_rule))
         self._text, self.layout, names = export.text, export.layout, export.names
+        options = options._replace(nulls=(*options.nulls, *export.nulls))
         if line := export.unfinished_line:
             hint = (
                 f"wait for the file, omit the line with `--last-line {line - 1}`, or confirm it with --last-line {line}"
@@ -85,11 +88,16 @@ class CsvTable:
             self._field_names = {name: fields or [name] for name, fields in self._field_names.items()}
         self._times, self._options = None, options
         if time_rule:
-            self._times = TimeReader(time_columns, zone, time_rule.zone, time_rule.pattern, export.preamble)
-            self._time_indices, self._time_nulls = list(map(names.index, time_columns)), time_rule.nulls
+            rows = [row.cells for row in islice(self.layout.rows(self._text), PART_ROWS)]
+            sample = {name: [cells[index].strip() for cells in rows] for index, name in enumerate(names)}
+            self._parts = TimeParts(
+                time_columns, sample, has_format=bool(time_rule.pattern), has_zone=bool(time_rule.zone)
+            )
+            self._times = TimeReader(self._parts, zone, time_rule.zone, time_rule.pattern, export.preamble)
+            self._time_indices, self._time_nulls = list(map(names.index, self._parts.columns)), time_rule.nulls
             key_index = next((names.index(rule.path[0]) for rule in rules if rule.name == "key"), self._key_index)
             self._resolved = self._resolve_times(self._times, key_index)
-            self.warnings += filter(None, [self._times.warning])
+            self.warnings += filter(None, [self._times.warning, self._parts.warning])
 
     def close(self) -> None:
         """Delete the temporary data."""
@@ -119,11 +127,13 @@ class CsvTable:
         return columns
 
     def _time_text(self, cells: Sequence[str]) -> str:
-        return " ".join(cells[index].strip() for index in self._time_indices)
+        return self._parts.join([cells[index].strip() for index in self._time_indices])
 
     def _resolve_times(self, times: TimeReader, key_index: int | None) -> dict[int, int]:
         """Check all times, and return the instants of the lines in repeated hours."""
         times.detect({self._time_text(cells): None for _, cells in islice(self.layout.rows(self._text), SAMPLE_ROWS)})
+        if self._parts.has_hour_numbers:
+            times.count_hours(self._time_text(cells) for _, cells in self.layout.rows(self._text))
 
         def rows() -> Iterator[RepeatedTime]:
             for line, cells in self.layout.rows(self._text):

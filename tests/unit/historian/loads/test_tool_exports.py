@@ -117,6 +117,13 @@ def workbook(**sheets):
         ("Time (00:00-12:00)", ["2026-07-01 08:00"], "", ["07-01 06:00"]),
         ("t", ["01/01/2026 08:00"], "", ["01-01 07:00"]),
         ("Date/time UTC", ["2026-07-01 08:00"], "", ["07-01 08:00"]),
+        *((title, ["2026-07-01 08:00"], "", ["07-01 08:00"]) for title in ("DateUTC", "dateutc", "UTCTime")),
+        ("MTU", ["01.07.2026 08:00 - 01.07.2026 09:00 (EET/EEST)"], "", ["07-01 05:00"]),
+        ("t", ["2026-07-01T08:00:00.0/2026-07-01T08:01:00.0"], "", ["07-01 06:00"]),
+        ("t", ["2026-07-01 Kl. 08-09"], "", ["07-01 06:00"]),
+        ("t", on("2026-07-01", "08:00-09:00 09:00-10:00"), "", ["07-01 06:00", "07-01 07:00"]),
+        ("t", on("2026-07-01", "04:00-05:00 05:00-05:00"), "", ["07-01 09:00", "07-01 10:00"]),
+        ("time", on("26.10.2025", "2B:00 2A:00"), "", ["10-26 01:00", "10-26 00:00"]),
         ("Time (CET)", ["2026-01-01 08:00"], "", ["01-01 07:00"]),
         ("MTU (EET/EEST)", ["2026-07-01 08:00"], "", ["07-01 05:00"]),
         (
@@ -139,6 +146,12 @@ def test_both_commands_read_a_time_alike(title, texts, definition, expected):
     [
         ("Time zone: UTC\n\ntime;v\n2026-07-01 08:00;1\n", ["07-01 08:00"]),
         ("time;TZ;v\n2026-07-01 08:00;America/New_York;1\n2026-07-01 08:00;+01:00;2\n", ["07-01 12:00", "07-01 07:00"]),
+        ("Time zone: Eastern Time (US & Canada)\n\ntime;v\n2026-07-01 08:00;1\n", ["07-01 12:00"]),
+        ("UTC Offset: -0500\n\ntime;v\n2026-07-01 08:00;1\n", ["07-01 13:00"]),
+        ("Time zone;-5\n\ntime;v;w\n2026-07-01 08:00;1;1\n", ["07-01 13:00"]),
+        ("# Time reference: Universal time (UT)\n\ntime;v\n2026-07-01 08:00;1\n", ["07-01 08:00"]),
+        ("time;v\n2026-07-01 08:00;1\nAll times are in UTC\n", ["07-01 08:00"]),
+        ('"MTU (CET/CEST)","v","BZN|PL"\n"01.07.2026 08:00 - 01.07.2026 09:00","1"\n', ["07-01 06:00"]),
         ("From;At;Until;v\n01.07.2026;08:00;02.07.2026;1\n", ["07-01 06:00"]),
         ("time;v\n2026-07-01 08:00;1\n\n;1\n", ["07-01 06:00"]),
         ("time;v\nunit;kWh\n2026-07-01 08:00;1\n\nTotal;1\nEnd of report\n", ["07-01 06:00"]),
@@ -167,12 +180,79 @@ def test_a_load_finds_the_times(content, expected):
         ("1h", "time", on(AUTUMN, "03:00 04:00"), "2025-10-26 01:00"),
         ("15m", "time", on(AUTUMN, "02:00 02:15 02:30 02:45 03:00 02:15 02:30 02:45 03:00"), "2025-10-25 23:45"),
         ("15m", "time", on(AUTUMN, "02:00 02:15 02:30 02:45 02:00 02:15 02:30 02:45 03:00"), "2025-10-25 23:45"),
+        ("1h", "Date;Hour", [f"{AUTUMN};{hour}" for hour in range(1, 26)], "2025-10-25 22:00"),
+        ("1h", "Date;Hour", [f"{SPRING};{hour}" for hour in range(1, 24)], "2026-03-28 23:00"),
+        ("1h", "Date;Hour", [f"{SPRING};{hour}" for hour in (1, 2, *range(4, 25))], "2026-03-28 23:00"),
+        (
+            "1h",
+            "Hour Ending",
+            [f"26.10.2025 {clock}" for clock in ("02:00", "03:00", "03:00 DST", "04:00")],
+            "2025-10-25 23:00",
+        ),
         ("1h", "Date;Hour Ending", [f"{AUTUMN};{hour}" for hour in (1, 2, 3, *range(3, 25))], "2025-10-25 22:00"),
     ],
 )
 def test_the_ends_of_intervals_may_have_either_offset_at_a_clock_change(interval, header, times, start):
     actual = times_by_value(counted(header, times), f"--key a --interval {interval} --stamped end")
     assert actual == every(60 if interval == "1h" else 15, start, len(times))
+
+
+@pytest.mark.parametrize(
+    ("header", "cells", "path", "expected"),
+    [
+        ("datetime;tz_cd", "2026-07-01 08:00;EDT", "datetime", "07-01 12:00"),
+        ("datetime;utc_offset", "2026-07-01 08:00;-3.5", "datetime", "07-01 11:30"),
+        ("Date;Time;AM/PM", "07/13/2026;01:00;PM", "Date+Time", "07-13 11:00"),
+        ("Date;Hour;Minute", "2026-07-01;8;5", "Date+Hour", "07-01 06:05"),
+        ("Date;Hour;Minute;Second;Half;TZ", "2026-07-01;8;5;7;pm;UTC", "Date+Hour+Minute+Second+Half", "07-01 20:05"),
+        ("Date;Hour;Min;Max", "2026-07-01;8;5;7", "Date+Hour", "07-01 06:00"),
+        ("Date;Time, GMT+03:00", "2026-07-01;08:00", '"Date+Time, GMT+03:00"', "07-01 05:00"),
+    ],
+)
+def test_all_columns_of_a_time_are_joined(header, cells, path, expected):
+    content, field = counted(header, [cells]), f"--field {shlex.quote(f'time={path}')}"
+    assert times_by_value(content) == times_by_value(content, f"--key a {field}") == [expected]
+    assert produced_times(content, field) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("content", "warning"),
+    [
+        (f"Exported at noon UTC\n\ntime;v\n{T};1\n", "mentions 'Exported at noon UTC'"),
+        (f"time;v\nUTC;kWh\n{T};1\n", "mentions 'UTC kWh'"),
+        (f"time;site;v\n{T};America/Denver;1\n", "mentions 'site: America/Denver'"),
+        (counted("Date;Hour", [f"2026-03-02;{hour}" for hour in range(1, 25)]), "--stamped end"),
+    ],
+)
+def test_a_doubt_about_the_times_is_reported(content, warning):
+    assert warning in read(content)[1]
+
+
+def test_a_last_reading_without_a_time_is_no_footer():
+    with pytest.raises(Refused, match="line 3: the time is missing"):
+        read(f"m;time;v\npress;{T};1\nscrew;;2\n", "--key-column m")
+
+
+def test_a_workbook_has_no_drift_and_no_errors_as_text():
+    drifted = datetime.fromisoformat("2026-03-02 00:59:59.998")
+    readings, _ = read(workbook(data=[["time", "v", "w"], [drifted, 1.5, "#DIV/0!"]]))
+    assert readings == [("a", "03-02 00:00", "v", 1.5)]
+
+
+def test_an_undo_restores_the_columns(history):
+    history.archive(row("a", 1, n=1))
+    history.load(row("a", 2, n=1.5, c="n/e"))
+    history.load(row("a", 3, c="n/e"))
+    history.undo(1)
+    history.check(row("a", 1, n=1), row("a", 3, c="n/e"))
+    history.undo(2)
+    history.archive(row("a", 4, n=2))
+    schemas = []
+    history.change(Load(lambda schema: schemas.append(schema) or []), is_confirmed=False)
+    assert schemas[0].field("n").type == pa.int64() and "c" not in schemas[0].names
+    history.undo(4)
+    history.undo(3)
+    history.check(row("a", 1, n=1), row("a", 2, n=1.5, c="n/e"), row("a", 3, c="n/e"), row("a", 4, n=2))
 
 
 STARTS = [f"{hour:02}:00" for hour in range(24)]
@@ -245,7 +325,7 @@ def test_the_layouts_of_tools(content, command, expected):
         ("1.100000E-2 1.25", "unfinished"),
         ("1.10 2.25 2.50 3.5", "unfinished"),
         ("1.5 2.25 3.", "unfinished"),
-        (" ".join(map(str, range(29100, 29112))) + " 291", "unfinished"),
+        (" ".join(map(str, range(29100, 29112))) + " 291", "no line end"),
         ('1 2 "3', "unfinished"),
         ("1.25 2.75 3.5", "no line end"),
         (" ".join(map(str, range(29100, 29112))) + " 0", "no line end"),
@@ -286,6 +366,22 @@ REFUSALS = [
     (counted("t_CET", [T, "2026-07-01 08:00"]), "--field time=t_CET", "line 3: the file states 't_CET'", True),
     (counted("t_UTC", [T]), "--field 'time=t_UTC zone=+01:00'", "line 2: the file states 't_UTC'", True),
     ("Time zone: UTC+1\n\nt;v\n2026-07-01 08:00;1\n", "--field time=t", "line 4: the file states", True),
+    (
+        "Time zone: Pacific Standard Time\n\nt;v\n2026-07-01 08:00;1\n",
+        "--field time=t",
+        "line 4: the file states",
+        True,
+    ),
+    (f"Time zone: Kabul\n\nt;v\n{T};1\n", "--field time=t", "line 4: the zone in .* is not understood", True),
+    (f"t;utc_offset;v\n{T};-300;1\n", "--field time=t", "line 2: the zone in .* is not understood", True),
+    (f"t;AM/PM;v\n{T};PM;1\n", """--field 'time=t format="%Y-%m-%d %H:%M"'""", "'AM/PM' is part of the time", True),
+    (
+        f",result,table,_time,_value,_field,_measurement\n,,0,{T},1,v,celsius\n,,1,{T}:05,60,v,humidity\n",
+        "",
+        "line 3: 'celsius' and 'humidity' of '_measurement' would merge",
+        False,
+    ),
+    (workbook(data=[["time", "v", "w"], [T, 1.5, "#CALC!"]]), "", "line 2 has a formula without", True),
     (f"Sent;Read;v\n{T};{T};1\n", "", "its time column is unknown", False),
     (f"time;v\n{T};1\n\n{T}:01;OVER\n{T}:02;2\n", "", "line 4.* contains 'OVER'", True),
     (f"time;v\n{T};1\n{T}:01;2 kW\n", "", "line 3.* contains '2 kW'", True),
