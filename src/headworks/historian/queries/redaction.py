@@ -6,6 +6,7 @@ is replaced with a redacted copy.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence, Set
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from headworks.foundation.redact import Redactor
 from headworks.history.database import identifier
 
 PREFIX_CHARS = 24  # of a secret, which suffice to find the candidates
+_JSON_TOKEN = re.compile(r'"(?:[^"\\]|\\.)*+"?|(-?\d[\d.eE+-]*)')  # a string, or a number
 
 
 def redact_files(
@@ -58,5 +60,16 @@ def _replace_with_copy(path: Path, redactor: Redactor) -> None:
 
 def _redacted(column: pa.Array, redactor: Redactor) -> pa.Array:
     distinct = pc.unique(column)
-    texts = [redactor.known(text) if text and redactor.has_known(text) else text for text in distinct.to_pylist()]
+    texts = [
+        _redacted_text(text, redactor) if text and redactor.has_known(text) else text for text in distinct.to_pylist()
+    ]
     return pa.array(texts, pa.string()).take(pc.index_in(column, distinct, skip_nulls=False))
+
+
+def _redacted_text(text: str, redactor: Redactor) -> str:
+    """Nested values must stay valid JSON. With the secret `4711`, the number 14711.5 in one becomes a string."""
+
+    def quote_secret(token: re.Match[str]) -> str:
+        return f'"{token[0]}"' if token[1] and redactor.has_known(token[0]) else token[0]
+
+    return redactor.known(_JSON_TOKEN.sub(quote_secret, text) if text.startswith(("{", "[")) else text)

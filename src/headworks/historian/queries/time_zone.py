@@ -34,7 +34,14 @@ _TRUNCATION = (
     f"(part, moment) as if(typeof(moment) = '{_INSTANT}' and {_TRUNCATED} > moment, "
     f"{_TRUNCATED} - interval 1 hour, {_TRUNCATED})"
 )
-_ARE_INSTANTS = f"typeof($1) = '{_INSTANT}' and typeof($2) = '{_INSTANT}'"
+_START, _END = (f"epoch(date_trunc('hour', try_cast({name} as timestamptz)))" for name in ("since", "until"))
+_DIFFERENCE = (  # which has the same fault
+    f"(part, since, until) as if(regexp_full_match(part, '(?i)h|hrs?|hours?') "
+    f"and '{_INSTANT}' in (typeof(since), typeof(until)), "
+    f"(({_END} - {_START}) / 3600)::bigint, system.main.date_diff(part, since, until))"
+)
+_ARE_INSTANTS = f"'{_INSTANT}' in (typeof($1), typeof($2)) and typeof($1 - $2) = 'INTERVAL'"
+NESTED_DIFFERENCES_MAX = 2  # each rewrite copies its operands
 _IN_UTC = " - ".join(f"make_timestamp(epoch_us(try_cast({operand} as timestamptz)))" for operand in ("$1", "$2"))
 # Unlike CASE, `struct_extract` chooses when the statement is bound, so the two results may differ in type.
 _ELAPSED = (
@@ -54,6 +61,7 @@ def set_zone(database: duckdb.DuckDBPyConnection, zone: PlatformZone) -> None:
     if name != "UTC":
         database.execute(f"create macro time_bucket{', '.join(_bucket_overloads())}")
         database.execute(f"create macro date_trunc{_TRUNCATION}; create macro datetrunc{_TRUNCATION}")
+        database.execute(f"create macro date_diff{_DIFFERENCE}; create macro datediff{_DIFFERENCE}")
 
 
 def measure_elapsed_time(database: duckdb.DuckDBPyConnection, tree: Any, views: Sequence[str]) -> bool:
@@ -73,13 +81,20 @@ def measure_elapsed_time(database: duckdb.DuckDBPyConnection, tree: Any, views: 
     while derived := {alias for alias, names in aliased if alias not in instants and names & instants}:
         instants |= derived
     chosen = list[Any]()
-    for node in reversed(differences):  # operands first; each rewrite copies them, so it must not nest
-        has_rewritten = any(part is other for part in expressions(node) for other in chosen)
-        if not has_rewritten and all(_names_in(operand) & instants for operand in _operands(node)):
+    for node in reversed(differences):  # operands first
+        nested = sum(part is other for part in expressions(node) for other in chosen)
+        if nested < NESTED_DIFFERENCES_MAX and _names_in(node) & instants and not _subtracts_interval(node):
             chosen.append(node)
     for node in chosen:
         replace(database, node, _ELAPSED, *_operands(node))
     return bool(chosen)
+
+
+def _subtracts_interval(difference: Any) -> bool:
+    """`interval 1 day` is parsed as `to_days(1)`."""
+    _, subtrahend = _operands(difference)
+    is_cast = subtrahend.get("type_expr", {}).get("type_name", "").lower() == "interval"
+    return is_cast or bool(re.fullmatch(r"to_\w+s", _function(subtrahend)))
 
 
 def _names_in(expression: Any) -> set[str]:

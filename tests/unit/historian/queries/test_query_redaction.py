@@ -1,5 +1,6 @@
 """A restricted query cannot reveal a secret in its input, and does not change the archive's files."""
 
+import json
 import os
 import tempfile
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
 from headworks.historian.queries import engine
+from headworks.historian.queries.redaction import _redacted_text
 from headworks.historian.queries.scan import Scan
 from headworks.historian.queries.tables import TableCatalog
 from headworks.history.files.parquet_columns import TIME
@@ -60,6 +62,11 @@ def test_functions_receive_redacted_strings(query):
 def test_no_way_of_reading_a_table_reveals_a_secret(query, sql):
     shown = "".join(filter(None, query(sql)))
     assert "‹REDACTED›" in shown and "PREFIX" not in shown
+
+
+def test_a_nested_value_stays_valid_json():
+    redacted = _redacted_text('{"x":14711.5,"y":2,"z":"pin 4711"}', Redactor(["4711"]))
+    assert json.loads(redacted) == {"x": "1‹redacted›.5", "y": 2, "z": "pin ‹redacted›"}
 
 
 def test_an_error_quotes_only_redacted_values(query):

@@ -171,10 +171,15 @@ def test_the_repeated_hour_is_truncated_separately(query: Query, zone: str) -> N
         ("select epoch(max(time) - min(time)) / 3600 from autumn", "97.0"),
         ("select b - a from (select min(time) as a, max(time) as b from autumn)", "4 days 01:00:00"),
         ("select max(gap) from (select time - lag(time, 96) over (order by time) as gap from autumn)", "2 days"),
+        ("select epoch(max(time) - timestamp '2026-10-23 12:00') / 3600 from autumn", "97.0"),
+        ("select date '2026-10-27' - min(time) from autumn", "3 days 13:00:00"),
+        ("select (max(time) - interval 1 hour) - min(time) from autumn", "4 days"),
+        ("select list(distinct date_diff('hour', time, time + interval 60 minute))::text from autumn", "[1]"),
+        ("select date_diff('day', min(time), max(time)) + datediff('hour', min(day), max(day)) from autumn", "100"),
         ("select max(time::date) - min(time::date) from autumn", "4"),
         ("select max(time::timestamp) - min(time::timestamp) from autumn", "4 days"),
         ("select max(epoch(time)) - min(epoch(time)) - 1 from autumn", "349199.0"),
-        ("select date_trunc('day', max(time)) - date_trunc('day', min(day)) from autumn", "4 days"),
+        ("select date_trunc('day', max(time)) - date_trunc('day', min(day)) from autumn", "4 days 01:00:00"),
     ],
 )
 def test_a_difference_of_instants_is_their_elapsed_time(query: Query, sql: str, expected: str) -> None:
