@@ -172,6 +172,23 @@ def test_an_incomplete_comparison_marks_only_itself(history, tmp_path):
     assert (marks, result.warnings) == ([False, True, True], [])
 
 
+def test_a_total_that_begins_before_its_readings_is_marked(history, tmp_path):
+    history.archive(*loads("new", MARCH_2 + DAY, 1, 1), *loads("old", MARCH_2, 1, 1, 1))
+    report = configured(tmp_path, "measures: {kwh: {integral: kw}}")
+    totals = computed(history, report, MARCH_2, MARCH_2 + 3 * DAY).result.totals
+    assert columns(totals, "key", "notes") == [("new", "no readings before 2026-03-03 00:00"), ("old", "")]
+    assert list(map(totals.doubt_about(totals.position("kwh")), totals.rows)) == [True, False]
+
+
+@pytest.mark.parametrize("per", ["day", "total"])
+def test_a_leap_day_in_one_of_two_ranges_is_marked(history, tmp_path, per):
+    history.archive(*loads("m", local("2024-02-27"), 1, 1, 1), *loads("m", local("2025-02-27"), 1, 1))
+    report = configured(tmp_path, f"per: {per}, measures: {{kwh: {{integral: kw}}, before: {{previous_year: kwh}}}}")
+    result = computed(history, report, local("2025-02-27"), local("2025-03-01")).result
+    table = result.totals if per == "day" else result.cells
+    assert columns(table, "kwh", "before", "notes") == [(48, 72, "before: only one of the ranges has 29 February")]
+
+
 def test_the_previous_year_by_shift(history, tmp_path):
     history.archive(*loads("m", local("2025-02-01"), *[1] * 29), *loads("m", local("2026-02-01"), *[2] * 29))
     measures = "kwh: {integral: kw}, before: {previous_year: kwh}"

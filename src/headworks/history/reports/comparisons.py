@@ -50,6 +50,12 @@ class Comparison:
         move = self._move_for(span)
         return self._counterpart(span, self._moved(span.start, move), self._moved(span.stop, move), move)
 
+    def is_uneven(self, earlier: Counterpart) -> bool:
+        """Whether only a leap day makes the range differ from its counterpart. Whole months are expected to differ."""
+        first, last = self._calendar.local(self._starts[0]), self._calendar.local(self._starts[-1])
+        difference_ms = earlier.end_ms - earlier.start_ms - (self._starts[-1] - self._starts[0])
+        return self._lag == "previous_year" and not first.day == last.day == 1 and abs(difference_ms) > DAY_MS // 2
+
     def of_periods(self) -> dict[int, Counterpart | None]:
         """The counterpart of each period, by its start. 29 February has none in the previous year."""
         if self._per == TOTAL:

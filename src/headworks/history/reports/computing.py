@@ -18,7 +18,7 @@ from headworks.history.reports.periods import Calendar
 from headworks.history.reports.statements import repetitions, transformed
 from headworks.history.reports.table import Table, table_of, warnings_of
 from headworks.history.reports.tallies import History, Tally, tally
-from headworks.model.history.reports import Lag, ReportSpec, compared_names
+from headworks.model.history.reports import TOTAL, Lag, ReportSpec, compared_names
 
 T = TypeVar("T")
 _Steps = Generator[str, None, T]
@@ -139,8 +139,10 @@ class _Ranges:
             first_ms, end_ms = min(older.values()).start_ms, max(older.values()).end_ms
             source = yield from self.source(Counterpart(first_ms, end_ms, end_ms))
             sources |= {start_ms: source._replace(start_ms=period.start_ms) for start_ms, period in older.items()}
-        whole = comparison.of_range()
-        return Earlier(sources, (yield from self.source(whole)) if whole else None)
+        if (whole := comparison.of_range()) is None:
+            return Earlier(sources, None)
+        total = (yield from self.source(whole))._replace(is_uneven=comparison.is_uneven(whole))
+        return Earlier({starts[0]: total} if self._report.per == TOTAL else sources, total)
 
     def source(self, span: Counterpart) -> _Steps[EarlierSpan]:
         start_ms, end_ms, cut_ms = span

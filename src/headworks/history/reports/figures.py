@@ -90,6 +90,7 @@ class EarlierSpan(NamedTuple):
     evaluation: Evaluation
     start_ms: int
     remark: str = ""
+    is_uneven: bool = False  # it has a leap day that the later range lacks, or the reverse
 
 
 class Earlier(NamedTuple):
@@ -131,6 +132,9 @@ class Evaluation:
             merged = totals if sheet.cells == grid.cells else [item.merged([*parts.values()]) for item in totals]
             measures = zip(self._report.read_measures, merged, strict=True)
             sheet.groups[group] = {measure.name: self._read(measure, item, names_keys) for measure, item in measures}
+            if not (level.has_own_periods or self._tally.keys_move):
+                for figures, item in zip(sheet.groups[group].values(), totals, strict=True):
+                    self._mark_late_start(figures, item, parts.values())
         lags = {} if level.starts else self._earlier
         counterparts = {lag: self._counterparts(earlier, level, sheet.cells) for lag, earlier in lags.items()}
         self._add_former_groups(sheet, counterparts.values(), level)
@@ -186,6 +190,15 @@ class Evaluation:
         times = totals.times() if measure.peak_s else ()
         return Figures(totals.results(), totals.coverages(), remarks, totals.noted(GUESSES), times)
 
+    def _mark_late_start(self, figures: Figures, totals: Totals, parts: Iterable[Sequence[int]]) -> None:
+        """A meter whose readings begin on 12 March has complete days from then on, but not a complete March."""
+        cells, coverages = self._tally.grid.cells, totals.coverages()
+        for number, part in enumerate(parts):
+            first = next((cell for cell in part if coverages[cell] is not None), None)
+            if first is not None and cells[first].start_ms > min(cells[cell].start_ms for cell in part):
+                figures.remark(number, f"no readings before {self._calendar.clock(cells[first].start_ms)}")
+                figures.guessed.add(number)
+
     def _counterparts(self, earlier: Earlier, level: Level, cells: Sequence[Cell]) -> list[_Counterpart | None]:
         positions = cache(lambda evaluation: _positions(evaluation.sheet(level).cells))
         counterparts = list[_Counterpart | None]()
@@ -195,7 +208,9 @@ class Evaluation:
             if source is None or number is None:
                 counterparts.append(None)
             else:
-                counterparts.append(_Counterpart(source.evaluation.sheet(level), number, source.remark))
+                counterparts.append(
+                    _Counterpart(source.evaluation.sheet(level), number, source.remark, source.is_uneven)
+                )
         return counterparts
 
     def _add_former_groups(self, sheet: Sheet, lags: Iterable[Sequence[_Counterpart | None]], level: Level) -> None:
@@ -296,6 +311,7 @@ class _Counterpart(NamedTuple):
     sheet: Sheet
     cell: int
     remark: str
+    is_uneven: bool
 
 
 def _replace_by_sums(sheet: Sheet, name: str, rows: Iterable[_Part]) -> None:
@@ -324,7 +340,7 @@ def _previous(name: str, group: Group, counterparts: Sequence[_Counterpart | Non
     for cell, counterpart in enumerate(counterparts):
         if counterpart is None or group not in counterpart.sheet.groups:
             continue
-        sheet, number, remark = counterpart
+        sheet, number, remark, is_uneven = counterpart
         if (earlier := sheet.groups[group][name]).is_absent(number):
             continue
         figures.values[cell], figures.coverages[cell] = earlier.values[number], earlier.coverages[number]
@@ -333,7 +349,9 @@ def _previous(name: str, group: Group, counterparts: Sequence[_Counterpart | Non
         is_incomplete = earlier.values[number] is not None and (earlier.coverages[number] or 0.0) < 1
         if is_incomplete:
             figures.remark(cell, "earlier period incomplete")
-        if is_incomplete or number in earlier.guessed:
+        if is_uneven:
+            figures.remark(cell, "only one of the ranges has 29 February")
+        if is_incomplete or is_uneven or number in earlier.guessed:
             figures.guessed.add(cell)
     return figures
 
