@@ -43,7 +43,7 @@ def test_the_platform_has_tables_of_its_own(tmp_path):
         alarms = "select rule, key, threshold, peak, labels->>'line', ended from platform.alarms where rule = 'hot'"
         assert wait_for(lambda: rows(alarms)) == [("hot", "oven", 250.0, 260.0, "2", None)]
         current = "select field, value, text like '%redacted%', state from platform.current_values order by 1"
-        assert rows(current) == [
+        assert wait_for(lambda: rows(current)) == [
             ("celsius", 260.0, None, "good"),
             ("mode", None, True, "good"),
             ("on", 1.0, None, "good"),

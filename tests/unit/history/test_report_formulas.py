@@ -174,7 +174,7 @@ def test_an_incomplete_comparison_marks_only_itself(history, tmp_path):
 
 def test_a_total_that_begins_before_its_readings_is_marked(history, tmp_path):
     history.archive(*loads("new", MARCH_2 + DAY, 1, 1), *loads("old", MARCH_2, 1, 1, 1))
-    report = configured(tmp_path, "measures: {kwh: {integral: kw}}")
+    report = configured(tmp_path, "measures: {kwh: {integral: kw}, cost: {cost: kwh, price: 2}}")
     totals = computed(history, report, MARCH_2, MARCH_2 + 3 * DAY).result.totals
     assert columns(totals, "key", "notes") == [("new", "no readings before 2026-03-03 00:00"), ("old", "")]
     assert list(map(totals.doubt_about(totals.position("kwh")), totals.rows)) == [True, False]

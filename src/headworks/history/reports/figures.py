@@ -37,6 +37,7 @@ class Level(NamedTuple):
     groups: bool
     splits: bool
     starts: tuple[int, ...] = ()
+    is_summary: bool = False
 
     @property
     def has_own_periods(self) -> bool:
@@ -132,7 +133,7 @@ class Evaluation:
             merged = totals if sheet.cells == grid.cells else [item.merged([*parts.values()]) for item in totals]
             measures = zip(self._report.read_measures, merged, strict=True)
             sheet.groups[group] = {measure.name: self._read(measure, item, names_keys) for measure, item in measures}
-            if not (level.has_own_periods or self._tally.keys_move):
+            if self._marks_late_starts(level):
                 for figures, item in zip(sheet.groups[group].values(), totals, strict=True):
                     self._mark_late_start(figures, item, parts.values())
         lags = {} if level.starts else self._earlier
@@ -189,6 +190,11 @@ class Evaluation:
         remarks = {cell: list(totals.remarks(cell, clock, names_keys=names_keys)) for cell in totals.notes}
         times = totals.times() if measure.peak_s else ()
         return Figures(totals.results(), totals.coverages(), remarks, totals.noted(GUESSES), times)
+
+    def _marks_late_starts(self, level: Level) -> bool:
+        """The plain totals of amounts keep their documented notes. Bills, comparisons and summaries need this one."""
+        is_plain = not any(item.is_derived or item.prices or item.peak_s for item in self._report.measures)
+        return not (level.has_own_periods or self._tally.keys_move) and (level.is_summary or not is_plain)
 
     def _mark_late_start(self, figures: Figures, totals: Totals, parts: Iterable[Sequence[int]]) -> None:
         """A meter whose readings begin on 12 March has complete days from then on, but not a complete March."""

@@ -41,6 +41,5 @@ def overview_of(report: ReportSpec, evaluation: Evaluation, calendar: Calendar, 
     starts = (span.start, *calendar.starts(per, span)[1:-1], span.stop)  # a running period ends now
     level = PERIODS if per == report.per else PERIODS._replace(starts=starts)
     periods = table_of(report if per == report.per else report.uncompared, evaluation, level)
-    return Overview(
-        span, table_of(report, evaluation, GRAND_TOTAL), table_of(report, evaluation, TOTALS), periods, per, starts
-    )
+    total, groups = (table_of(report, evaluation, kind._replace(is_summary=True)) for kind in (GRAND_TOTAL, TOTALS))
+    return Overview(span, total, groups, periods, per, starts)
