@@ -33,6 +33,7 @@ class Extent(NamedTuple):
     warnings: list[str]
     unfinished_line: int = 0
     footer: Sequence[str] = ()
+    has_all_cells: bool = True  # of the unfinished line
 
 
 def data_extent(file: IO[str], layout: TableLayout, *, has_times: bool) -> Extent:
@@ -66,7 +67,8 @@ def data_extent(file: IO[str], layout: TableLayout, *, has_times: bool) -> Exten
     if is_finished is None:
         warnings.append(f"line {count} has no line end; if the file is still being written, its last value may be cut")
     if is_finished is False:
-        return Extent(layout._replace(end_line=count - 1), warnings, count)
+        has_all_cells = len(rows_below[-1]) >= len(layout.names) and lines[-1].count('"') % 2 == 0
+        return Extent(layout._replace(end_line=count - 1), warnings, count, (), has_all_cells)
     return Extent(layout._replace(end_line=count), warnings)
 
 

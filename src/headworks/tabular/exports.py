@@ -45,6 +45,7 @@ class Export(NamedTuple):
     preamble: list[str]
     warnings: list[str]
     unfinished_line: int
+    has_all_cells: bool  # of that line
     days: DayColumns | None
     nulls: tuple[str, ...]
 
@@ -61,8 +62,8 @@ def open_export(
     else:
         if (encoding := detect_encoding(file, options.encoding)) == FALLBACK and not options.encoding:
             warnings.append(f"the file is not UTF-8; reading it as {FALLBACK} (override with --encoding)")
-        text = io.TextIOWrapper(file, encoding, newline="")
-        stack.callback(text.detach)  # the caller owns the file
+        text = wrapper = io.TextIOWrapper(file, encoding, newline="")
+        stack.callback(_release, wrapper)
     if not (options.header_line or options.columns) and is_influx(text):
         file.seek(-1, io.SEEK_END)
         text = _as_csv(joined_tables(text), stack, is_closed=file.read(1) in b"\n\r\0")
@@ -81,9 +82,16 @@ def open_export(
     if is_workbook:
         _check_calculated(text, extent.layout, options)
     nulls = ERROR_CELLS if is_workbook else ()
+    preamble += extent.footer
     return Export(
-        text, extent.layout, names, [*preamble, *extent.footer], warnings, extent.unfinished_line, days, nulls
+        text, extent.layout, names, preamble, warnings, extent.unfinished_line, extent.has_all_cells, days, nulls
     )
+
+
+def _release(text: io.TextIOWrapper) -> None:
+    """The caller owns the file, and may have closed it before it drops an unfinished reader."""
+    if not text.closed:
+        text.detach()
 
 
 def _is_header(row: CsvRow, layout: TableLayout, options: CsvOptions) -> bool:

@@ -7,6 +7,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from typing import NamedTuple
+from zoneinfo import available_timezones
 
 from headworks.model.signals.device_values import parse_zone
 
@@ -52,6 +53,18 @@ _LONG_NAMES = {
 _UNIVERSAL = re.compile(r"universal time|greenwich mean time|\bzulu\b|(?-i:\bUT\b|(?<=[(\[])Z(?=[)\]]))", re.IGNORECASE)
 _JOINED = re.compile(r"(?<=date|time|tamp|zeit)(?=utc|gmt)|(?<=utc|gmt)(?=date|time|zeit)", re.IGNORECASE)
 _CAMEL = re.compile(r"(?<=[a-z])(?=[A-Z]{3})|(?<=[A-Z]{3})(?=[A-Z][a-z])")
+_LOWER_CASE = re.compile(  # the others are also words
+    rf"(?<![A-Za-z/])({'|'.join(name for name in (*_USUAL_ZONE, *_GERMAN) if name not in ('WET', 'WEST', 'IST'))})"
+    r"(?![A-Za-z])",
+    re.IGNORECASE,
+)
+_REGIONS = {"E": "Eastern", "C": "Central", "M": "Mountain", "P": "Pacific"}
+_REGION = re.compile(
+    r"[_ ]?(?<![a-z/])(?:(eastern|central|mountain|pacific)([_ ](?:standard|daylight))?(?:[_ ]time)?|([ecmp])pt)"
+    r"(?=[)\].]*$)",
+    re.IGNORECASE,
+)
+_INITIALS = re.compile(r"[_ (\[]([ECMP])T[)\]]?$", re.IGNORECASE)  # PT is also Portugal
 
 
 class StatedZone(NamedTuple):
@@ -71,8 +84,13 @@ def stated_zone(text: str, own: tzinfo) -> StatedZone | None:
         offset = timedelta(hours=int(match[2] or 0), minutes=int(match[3] or 0))
         fixed = timezone(offset if match[1] == "+" else -offset)
         place = stated_zone(text[match.end() :], own) if _NAME.search(text[match.end() :]) else None
-        local = (place.local or place.zone) if place else own
-        return StatedZone(fixed, local if _MAY_BE_LOCAL.search(text.lower()) else None)
+        if not _MAY_BE_LOCAL.search(text.lower()):
+            return StatedZone(fixed)
+        if place:
+            return StatedZone(fixed, place.local or place.zone)
+        cities = _zones_of_cities(text.replace("GMT Standard Time", "London"))
+        fitting = [zone for zone in cities if standard_offset(zone, datetime.now(UTC).year) == fixed]
+        return StatedZone(fixed, fitting[-1] if fitting else own)
     if not (names := [_GERMAN.get(name, name) for name in _NAME.findall(text)]):
         return None
     year = datetime.now(UTC).year
@@ -82,6 +100,39 @@ def stated_zone(text: str, own: tzinfo) -> StatedZone | None:
         return StatedZone(local)
     fixed = timezone(_offsets_by_name(local, year)[names[0]])
     return StatedZone(fixed, own if names[0] in _SEVERAL_MEANINGS else local)
+
+
+def spelled_out(title: str) -> str:
+    """For `stated_zone`, a text about times, in which `est` and `Eastern` can be taken for zones."""
+
+    def region(match: re.Match[str]) -> str:
+        return f" {match[1] or _REGIONS[match[3].upper()]}{(match[2] or '').replace('_', ' ')} Time"
+
+    return _LOWER_CASE.sub(lambda match: match[0].upper(), _REGION.sub(region, title))
+
+
+def zone_of_initials(title: str) -> tzinfo | None:
+    """The likely meaning of a title such as `Time (ET)`."""
+    match = _INITIALS.search(title)
+    return parse_zone(_USUAL_ZONE[f"{match[1].upper()}ST"]) if match else None
+
+
+def likely_zone(text: str) -> tzinfo | None:
+    """A suggestion for a statement that `stated_zone` does not understand."""
+    if (match := re.search(r"(?:UTC|GMT) ?([-+][\d.,]+)$", text)) and (offset := offset_text(match[1])):
+        return parse_zone(offset)
+    return zone_of_initials(text) or next(iter(_zones_of_cities(text)), None)
+
+
+def _zones_of_cities(text: str) -> list[tzinfo]:
+    words = f" {' '.join(re.findall('[A-Za-z]+', text))} "
+    names = filter(re.compile("Africa/|America/|Asia/|Atlantic/|Australia/|Europe/").match, available_timezones())
+    return [parse_zone(name) for name in sorted(names) if f" {name.rpartition('/')[2].replace('_', ' ')} " in words]
+
+
+def has_offset(zone: tzinfo, fixed: tzinfo, year: int) -> bool:
+    """Whether a zone has a fixed offset in one of its seasons."""
+    return fixed.utcoffset(None) in _offsets_by_name(zone, year).values()
 
 
 def _abbreviated(text: str) -> str:

@@ -6,7 +6,7 @@ Read next: `times.py`.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC
 
 from headworks.tabular.dates import CLOCK, DATE_AND_TIME
@@ -14,15 +14,23 @@ from headworks.tabular.stated_zones import ZONE_LABEL, is_zone, offset_text
 
 Sample = Mapping[str, Sequence[str]]  # the cells of the first rows, by column
 MINUTE = re.compile(r"minute|minuto|minuut|min|mn", re.IGNORECASE)
-DIRECTIVES = {"minute": "%M", "second": "%S", "millisecond": "%f", "half": "%p"}
-_UNITS = (  # each has a title and a limit, and continues a time with a certain ending
-    ("minute", MINUTE, 60, r" \d\d?(:00)?$"),
-    ("second", re.compile(r"second|sec|sekunde", re.IGNORECASE), 60, r" \d\d?:\d\d(:00)?$"),
-    ("millisecond", re.compile(r"milli(second|sec|tm)|msec", re.IGNORECASE), 1000, r":\d\d:\d\d$"),
-)
-_DURATION = re.compile(r"(minute|min|second|sec|millisecond)s|minuten|sekunden", re.IGNORECASE)
+DIRECTIVES = {  # by role, in the order of a time
+    "text": "%H",
+    "minute": "%M",
+    "second": "%S",
+    "millisecond": "%f",
+    "half": "%p",
+    "zone": "%z",
+}
+_UNITS = {  # each has a title and a limit, and continues a time with a certain ending
+    "minute": (re.compile(rf"{MINUTE.pattern}|mm|min(ute)?s|minuten", re.IGNORECASE), 60, r" \d\d?(:00)?$"),
+    "second": (re.compile(r"sec(ond)?s?|sekunden?|ss", re.IGNORECASE), 60, r"[ T]\d\d?:\d\d(:00)?$"),
+    "millisecond": (re.compile(r"milli(seconds?|sec|tm)|msec", re.IGNORECASE), 1000, r":\d\d:\d\d$"),
+}
+_CERTAIN_UNIT = re.compile(r"minute|minuto|minuut|second|sec|sekunde|milli(second|sec|tm)|msec", re.IGNORECASE)
+_HOUR = re.compile(r"(.*[a-z_ ])?hour( ?\(.*)?|hh|hr", re.IGNORECASE)
 _HALF = re.compile(r"[ap]\.?m\.?", re.IGNORECASE)
-_HALF_TITLE = re.compile(r"a\.?m.{0,4}p\.?m\.?|meridie[mn]|column_\d+", re.IGNORECASE)
+_HALF_TITLE = re.compile(r"a\.?m.{0,4}p\.?m\.?|meridie[mn]", re.IGNORECASE)
 _LOCAL_CLOCK = re.compile(r"[ T](\d\d?)(:[\d:.]+)?( ?[AaPp][Mm])?$")
 _RANGE = re.compile(
     r"(?P<start>.{6,30}?[ T]\d\d?:\d\d[\d:.]*(?: ?[AP]M|Z|[-+]\d\d:\d\d(?=/))?)(?P<dash> ?[-\u2013/] ?| to )"
@@ -32,21 +40,32 @@ _NORDIC_RANGE = re.compile(r" [Kk]l\. (\d\d)-(\d\d)$")
 
 
 class TimeParts:
-    """`columns` adds to the `named` ones those that change the time. With `has_format`, `omitted` has them instead.
+    """`columns` adds to the `named` ones those that can only be a part of the time, unless they are `reserved`.
 
-    `notes` has the statements of a zone that `join` does not apply, in the form of a preamble.
+    These are `added`, or with `has_format`, `omitted`. `doubtful` has those that may as well be readings. `notes` has
+    the statements of a zone that `join` does not apply, in the form of a preamble.
     """
 
-    def __init__(self, named: Sequence[str], sample: Sample, *, has_format: bool, has_zone: bool) -> None:
-        self._sample, self._has_format = sample, has_format
-        self.columns, self._roles = list(named), ["text"] * len(named)
-        self.notes, self.warning, self.is_range = list[str](), "", False
-        self.omitted = dict[str, str]()  # the role of each column
+    def __init__(
+        self, named: Sequence[str], sample: Sample, reserved: Collection[str], *, has_format: bool, has_zone: bool
+    ) -> None:
+        self._sample, self._reserved, self._has_format = sample, reserved, has_format
+        has_clock = any(":" in cell for cell in sample[named[0]][:1])
+        self.columns = list(named if has_format else named[: 1 if has_clock else 2])
+        self._roles = ["text"] * len(self.columns)
+        self.notes, self.added, self.is_range = list[str](), list[str](), False
+        self.omitted, self.doubtful = dict[str, str](), dict[str, str]()  # the role of each column
         self._find_ranges()
-        self._assign_roles()
-        if not has_zone:
+        for name in named[len(self.columns) :]:
+            self._roles.append(self._role_of_named(name))
+            self.columns.append(name)
+        self.is_date = all(map(_is_date, self._texts()))
+        self._find_hour()
+        self._find_units()
+        self._find_half()
+        if not has_zone and "zone" not in self._roles:
             self._find_zone()
-        hours = sample[named[1]][:1] if self._roles == ["text", "text"] and not has_format else []
+        hours = sample[self.columns[1]][:1] if self._roles == ["text", "text"] and not has_format else []
         self.has_hour_numbers = any(map(str.isdecimal, hours))
 
     @property
@@ -62,7 +81,7 @@ class TimeParts:
             texts[1] = f"{texts[1]:0>2}:00"
         text = " ".join(texts).strip()
         if self.is_range and (match := _range(text)):
-            text = match["start"]
+            text = _start_of(match)
         if self._has_format or not text:
             return text
         if "minute" in parts:
@@ -92,47 +111,62 @@ class TimeParts:
         self.is_range = not is_like_offset or is_chained or len({match["end"] for match in matches}) > 8
         self.notes += [f"time zone: {first['zone']}"] if first["zone"] else []
 
-    def _assign_roles(self) -> None:
-        """The columns that follow the time may continue it. So may any that the user has named."""
+    def _role_of_named(self, name: str) -> str:
+        if self._are_halves(name):
+            return "half"
+        roles = (role for role, (title, _, _) in _UNITS.items() if title.fullmatch(name) and role not in self._roles)
+        is_number = any(map(str.isdecimal, self._sample[name][:1])) and not ZONE_LABEL.search(name.replace("_", " "))
+        return next(roles, "text" if is_number else "zone")  # an hour must not pass for an offset
+
+    def _others(self) -> list[str]:
+        return [name for name in self._sample if name not in (*self.columns, *self.omitted, *self.doubtful)]
+
+    def _follows_time(self, name: str) -> bool:
         names = list(self._sample)
-        named, kept = list(self.columns), 2 if not self._has_format else len(self.columns)
-        further = [name for name in named[kept:] if MINUTE.fullmatch(name) or self._are_halves(name)]
-        if further:
-            del self.columns[kept:], self._roles[kept:]
-        for role, title, limit, ending in _UNITS:
-            others = (name for name in names if name not in self.columns and title.fullmatch(name))
-            name = next((name for name in others if _are_below(self._sample[name], limit)), "")
-            is_minimum = name.lower() == "min" and any(other.lower() == "max" for other in names)
-            texts = self._texts() if name and not is_minimum else []
-            if texts and (self.omitted or all(re.search(ending, text) for text in texts)):
-                self._add(name, role)
-        following = names[names.index(self.columns[-1]) + 1 :][:1]
-        clocks = [_LOCAL_CLOCK.search(text) for text in self._texts()]
-        if clocks and all(clock and not clock[3] for clock in clocks):
-            is_short = all(clock and 0 < int(clock[1]) <= 12 for clock in clocks)
-            for name in (name for name in names if name not in self.columns and self._are_halves(name)):
-                if _HALF_TITLE.fullmatch(name) or name in further or (is_short and name in following):
-                    self._add(name, "half")
-                    break
-                self.warning = f"the column {name!r} has AM and PM, but is not part of the time"
-        for name in named:
-            if name not in self.columns:
-                self._add(name, "zone")
-        self._check_following(following)
+        return names.index(name) - 1 in map(names.index, (*self.columns, *self.omitted))
 
-    def _check_following(self, following: Sequence[str]) -> None:
-        """These may as well be readings, such as a duration or the time of sunrise."""
-        is_date = not any(":" in text for text in self._texts())
-        for name in (name for name in following if name not in self.columns):
+    def _find_hour(self) -> None:
+        """Beside a date, it may be a reading such as the time of sunrise."""
+        for name in self._others() if self.is_date else ():
             cells = self._sample[name]
-            is_clock = is_date and (name.lower() == "hour" or any(re.fullmatch(CLOCK, cell) for cell in cells[:1]))
-            if is_clock or (_DURATION.fullmatch(name) and _are_below(cells, 60)):
-                self.warning = f"the column {name!r} is read as a field, not as part of the time"
+            is_clock = self._follows_time(name) and any(re.fullmatch(CLOCK, cell) for cell in cells[:1])
+            if is_clock or (_HOUR.fullmatch(name) and _are_below(cells, 26)):
+                self.doubtful[name] = "text"
+                return
 
-    def _add(self, name: str, role: str) -> None:
-        if self._has_format:
+    def _find_units(self) -> None:
+        """Only a bare hour lacks its minutes. Smaller units are certain if they continue such columns."""
+        rows = zip(*(self._sample[name] for name in self.columns), strict=True)
+        is_open = not self.is_date and all(re.search(r" \d\d?$", " ".join(row)) for row in rows if any(row))
+        has_maximum = any(name.lower().startswith("max") for name in self._sample)
+        for role, (title, limit, ending) in _UNITS.items():
+            titled = (name for name in self._others() if title.fullmatch(name) and role not in self._roles)
+            name = next((name for name in titled if _are_below(self._sample[name], limit)), "")
+            if not name or (name.lower() == "min" and has_maximum):
+                continue
+            if self.omitted or self.doubtful or all(re.search(ending, text) for text in self._texts()):
+                is_next = role == "minute" or (self._follows_time(name) and bool(self.added or self.omitted))
+                is_certain = is_open and is_next and not self.doubtful and bool(_CERTAIN_UNIT.fullmatch(name))
+                self._add(name, role, is_certain=is_certain)
+
+    def _find_half(self) -> None:
+        clocks = [_LOCAL_CLOCK.search(text) for text in self._texts()]
+        if not clocks or not all(clock and not clock[3] for clock in clocks):
+            return
+        hours = [int(clock[1]) for clock in clocks if clock]
+        for name in filter(self._are_halves, self._others()) if max(hours) <= 12 else ():
+            is_untitled = re.fullmatch(r"column_\d+", name) and self._follows_time(name)
+            self._add(name, "half", is_certain=bool(is_untitled or _HALF_TITLE.fullmatch(name)))
+            return
+
+    def _add(self, name: str, role: str, *, is_certain: bool) -> None:
+        if name in self._reserved or not is_certain:
+            if is_certain or name not in self._reserved:
+                self.doubtful[name] = role
+        elif self._has_format:
             self.omitted[name] = role
         else:
+            self.added.append(name)
             self.columns.append(name)
             self._roles.append(role)
 
@@ -149,19 +183,34 @@ class TimeParts:
             is_labelled = bool(ZONE_LABEL.search(name.replace("_", " ")))
             is_known = is_zone(first, UTC) or (is_labelled and bool(offset_text(first)))
             if is_local and is_known and (is_labelled or name.lower() in ("zone", "offset")):
-                self._add(name, "zone")
-                return
+                self._add(name, "zone", is_certain=is_labelled)
+                if is_labelled:
+                    return
+                continue
             if is_labelled:
                 may_change = is_known and first not in ("UTC", "GMT") and "/" not in first  # later in the year
                 is_constant = len(set(cells)) == 1 and not (may_change and has_clock)
                 self.notes.append(f"time zone: {first}" if is_constant else f"time zone: see the column {name}")
-            elif is_known and first[0].isalpha():
+            elif is_known and first[0].isalpha() and name not in self._reserved:
                 self.notes.append(f"{name}: {first}")
 
 
 def has_date(text: str) -> bool:
     """Whether a cell is a date, a time or a range of times."""
     return bool(DATE_AND_TIME.fullmatch(match["start"] if (match := _range(text)) else text))
+
+
+def _is_date(text: str) -> bool:
+    return bool((match := DATE_AND_TIME.fullmatch(text)) and not match["H"])
+
+
+def _start_of(match: re.Match[str]) -> str:
+    """In `11:00 - 1:00 PM`, the start is in the other half of the day, and in `2:00 - 3:00 PM` in the same."""
+    start, end = (re.search(rf"(?<![\d:]){CLOCK}$", match[name]) for name in ("start", "end"))
+    if not (start and end and end["p"]) or start["p"] or not 0 < int(start["H"]) <= 12:
+        return match["start"]
+    first, last = ((int(clock["H"]) % 12, clock["M"]) for clock in (start, end))
+    return f"{match['start']} {'PM' if (first <= last) == (end['p'] == 'PM') else 'AM'}"
 
 
 def _range(text: str) -> re.Match[str] | None:

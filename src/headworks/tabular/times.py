@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 
@@ -19,11 +19,15 @@ from headworks.tabular.columns import BadCell
 from headworks.tabular.dates import DATE_AND_TIME, is_same_day, parse_in_order, pattern_of, possible_orders
 from headworks.tabular.stated_zones import (
     StatedZone,
+    has_offset,
     labelled_value,
+    likely_zone,
+    spelled_out,
     standard_offset,
     stated_zone,
     usual_zone,
     zone_named,
+    zone_of_initials,
     zone_option,
 )
 from headworks.tabular.time_parts import DIRECTIVES, TimeParts
@@ -31,7 +35,7 @@ from headworks.tabular.time_parts import DIRECTIVES, TimeParts
 EPOCH, MS = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
 _END_OF_DAY = re.compile(r"(?<![\d:.])24(?=[:.]00)|24(?=(00){0,2}$)")
 _ZONE_NAME = re.compile(r"(?<![A-Za-z])(?!AM|PM)([A-Z]{3,5})(?![A-Za-z])(?!.*[A-Z]{3})")
-_TIMES_IN = re.compile(r"\b(time|timestamp|date)s? (are )?in\b", re.IGNORECASE)
+_TIMES_IN = re.compile(r"\b(time|timestamp|date)s? (are )?in\b|\ball times\b", re.IGNORECASE)
 _LOCAL = re.compile(r"(local( time)?|lokal|ortszeit)?", re.IGNORECASE)
 _PASS = re.compile(r"(?<= )0?(\d)([AB])(?=:\d\d)")  # German utilities write the repeated hour as 2A and 2B
 HOUR_MS = 3_600_000
@@ -48,7 +52,7 @@ class TimeReader:
         self, parts: TimeParts, default: tzinfo, zone: tzinfo | None, pattern: str, preamble: Sequence[str] = ()
     ) -> None:
         columns = parts.columns
-        self._columns, self._declared, self.pattern = columns, zone, pattern
+        self._parts, self._declared, self.pattern = parts, zone, pattern
         self.zone, self.has_ends, self.warning = zone or default, False, ""
         self.detected_pattern = ""  # of the first time, without a `pattern`
         self._orders = list[str]()  # several while all dates so far are like 01/01/2026
@@ -56,11 +60,18 @@ class TimeReader:
         literals = re.sub("(?<![A-Z])Z$", " UTC", re.sub("%.", " ", pattern))
         self._counted_days = dict[str, int]()  # the number of hours, if they may not be those of the clock
         self._unknown_note = self._unused_note = ""
-        self._check_complete(parts)
+        if parts.omitted:  # a format cannot be applied to further columns by itself
+            message = f"the column {example(next(iter(parts.omitted)))} is part of the time"
+            raise Refused(message, hint=f"use {self._joining(parts.omitted)}")
+        for title in () if zone else columns:
+            if zone_of_initials(title) not in (None, default):
+                self._unknown_note = title
         notes = () if zone else (*preamble, *parts.notes)
-        for text in (literals, " ".join(columns), *notes):
-            is_note = text not in (literals, " ".join(columns))
-            if not (stated := self._zone_of_note(text) if is_note else stated_zone(text, self.zone)):
+        titles = ", ".join(columns)
+        spelled = {literals: literals, titles: ", ".join(map(spelled_out, columns))}
+        for text in (literals, titles, *notes):
+            is_note = text not in spelled
+            if not (stated := self._zone_of_note(text) if is_note else stated_zone(spelled[text], self.zone)):
                 continue
             self._unknown_note = self._unused_note = ""
             if is_note and stated.zone == standard_offset(self.zone, datetime.now(UTC).year) != UTC:
@@ -75,7 +86,8 @@ class TimeReader:
     def _zone_of_note(self, note: str) -> StatedZone | None:
         """Only a label shows that a zone applies to the rows, and not to the time of the export, for example."""
         value = labelled_value(note)
-        stated = stated_zone(value or note, self.zone) if value != "" else None
+        text = spelled_out(value or note) if value or _TIMES_IN.search(note) else note
+        stated = stated_zone(text, self.zone) if value != "" else None
         if value is not None and not stated and not _LOCAL.fullmatch(value):
             self._unknown_note = self._unknown_note or note
         if value is None and stated and not _TIMES_IN.search(note):
@@ -83,14 +95,23 @@ class TimeReader:
             return None
         return stated
 
-    def _check_complete(self, parts: TimeParts) -> None:
-        """A format cannot be applied to further columns by itself."""
-        if not parts.omitted:
-            return
-        pattern = " ".join([self.pattern, *map(DIRECTIVES.__getitem__, parts.omitted.values())])
-        self._columns = [*self._columns, *parts.omitted]
-        remedy = self.remedy(pattern=pattern.replace("%H", "%I") if "%p" in pattern else pattern)
-        raise Refused(f"the column {example(next(iter(parts.omitted)))} is part of the time", hint=f"use {remedy}")
+    def column_warnings(self) -> Iterator[str]:
+        """Which columns were added to the time, and which might belong to it."""
+        if self._parts.added:
+            yield f"the time includes {_columns_text(self._parts.added)}"
+        if option := self.joining_option():
+            subject = _columns_text(self._parts.doubtful)
+            yield f"the time does not include {subject}; if it should, use {option}"
+
+    def joining_option(self) -> str:
+        """The option that adds the doubtful columns to the time, if there is one."""
+        doubtful = self._parts.doubtful
+        is_covered = any(DIRECTIVES[role] in self.pattern for role in doubtful.values())
+        return self._joining(doubtful) if doubtful and not is_covered else ""
+
+    def _joining(self, roles: Mapping[str, str]) -> str:
+        pattern = self.pattern and " ".join([self.pattern, *map(DIRECTIVES.__getitem__, roles.values())])
+        return self.remedy(pattern=pattern.replace("%H", "%I") if "%p" in pattern else pattern, further=roles)
 
     def count_hours(self, texts: Iterable[str]) -> bool:
         """Takes all times of a file with hour numbers, and returns whether they run from 1 to 24.
@@ -172,7 +193,9 @@ class TimeReader:
     def localized(self, moment: datetime, text: str) -> tuple[int, int]:
         """The instants of a local time. Raises OverflowError."""
         if self._unknown_note:
-            hint = f"name the zone of the times, as in {self.remedy(zone=self.zone)}"
+            hint = "add `zone=` to the --field `time`, with a name of the form Area/City or an offset"
+            if likely := likely_zone(self._unknown_note):
+                hint = f"name the zone of the times, as in {self.remedy(zone=likely)}"
             raise BadCell(f"the zone in {example(self._unknown_note)} is not understood", text, hint)
         self._warn_of_unused_note()
         if counted := self._counted(text):
@@ -182,6 +205,8 @@ class TimeReader:
             hint = f"use {self.remedy(zone=self._stated)}"
             if self._declared:
                 hint += ", or if the title is wrong, rename the column with --columns"
+            elif not has_offset(self.zone, self._stated, moment.year):
+                hint += ", or for local times, the name of their zone in the form Area/City"
             elif first_ms <= second_ms:
                 hint += f", or for local times {self.remedy(zone=self.zone)}"
             message = f"the file states {example(self._statement)}, but {self.zone} has another offset at {text}"
@@ -208,9 +233,9 @@ class TimeReader:
         self._warn_of_unused_note()
         return None if others or offset is None or self._unknown_note else offset // MS
 
-    def remedy(self, *, zone: tzinfo | None = None, pattern: str | None = None) -> str:
+    def remedy(self, *, zone: tzinfo | None = None, pattern: str | None = None, further: Iterable[str] = ()) -> str:
         """The option that changes one setting, and keeps the others."""
-        words = [quoted_path("+".join(self._columns))]
+        words = [quoted_path("+".join([*self._parts.columns, *further]))]
         if pattern := self.pattern if pattern is None else pattern:
             words.append(f'format="{pattern}"' if " " in pattern else f"format={pattern}")
         if zone := zone or self._declared:
@@ -264,6 +289,10 @@ def quoted_path(column: str) -> str:
     if re.fullmatch(r"\w[\w+/]*", column):
         return column
     return f"'{column}'" if '"' in column else f'"{column}"'
+
+
+def _columns_text(names: Collection[str]) -> str:
+    return f"the column{'s' if len(names) > 1 else ''} {' and '.join(map(example, names))}"
 
 
 def _both(moment: datetime, zone: tzinfo) -> tuple[int, int]:

@@ -44,7 +44,8 @@ class CsvCells:
         self.delimiter, self.names, self.days = self._layout.delimiter, export.names, export.days
         self.preamble, self.warnings, self.nulls = export.preamble, export.warnings, export.nulls
         if line := export.unfinished_line:
-            self.warnings.append(f"skipped line {line}, which looks unfinished; `--last-line {line}` loads it")
+            remedy = f"; `--last-line {line}` loads it" if export.has_all_cells else ""
+            self.warnings.append(f"skipped line {line}, which looks unfinished{remedy}")
         rows = list(islice(self._rows(), min(SAMPLE_ROWS, CHUNK_CELLS // len(self.names) + 1)))
         self.sample = {
             name: [cells[index].strip() if index < len(cells) else "" for _, cells in rows]

@@ -78,7 +78,7 @@ class Exports:
                 export = _Export(cells, options, self._rules, stored, self._zone)
                 rows = export.rows_of_key(error.key)
                 places += [f"{cells.unit} {row[LINE]} of {file.name}" for row in rows]
-                hint = export.shape.distinguishing_hint(rows) or hint
+                hint = export.joining_hint(rows) or export.shape.distinguishing_hint(rows) or hint
         where = f", on {' and '.join(dict.fromkeys(places[:1] + places[-1:]))}" if places else ""
         return Refused(escape_controls(error.message + where), hint=escape_controls(hint))
 
@@ -204,6 +204,12 @@ class _Export:
                 rows += cells.filter(pc.is_in(cells[LINE], lines))[:COMPARED_ROWS_MAX].to_pylist()
         return list({row[LINE]: row for row in rows}.values())
 
+    def joining_hint(self, rows: Sequence[Mapping[str, Any]]) -> str:
+        """The remedy for rows with the same key and time, if they differ in what may be a part of the time."""
+        differ = any(len({row[name] for row in rows}) > 1 for name in self.shape.time_parts.doubtful)
+        option = self._times.joining_option()
+        return f"if the time has further columns, use {option}" if differ and option else ""
+
     def warnings(self) -> Iterator[str]:
         shape = self.shape
         if shape.skipped:
@@ -221,7 +227,7 @@ class _Export:
         yield from (reader.column.warning for readers in self._readers.values() for reader in readers)
         yield self._times.warning
         yield self.shape.warning
-        yield shape.time_parts.warning
+        yield from self._times.column_warnings()
         yield self.shape.quality.warning if self.shape.quality else self.shape.undeclared.warning
         for reader in (reader for readers in self._readers.values() for reader in readers if reader.marker_in_text):
             marker = reader.marker_in_text.strip()

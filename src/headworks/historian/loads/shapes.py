@@ -95,7 +95,9 @@ class ExportShape:
         self._pattern = _compiled(options.signals or "{field}")
         self._has_format = "time" in rules and bool(rules["time"].pattern)
         self._is_wincc = _WINCC.issubset(names)
-        self.time_parts = self._find_time(rules.get("time"))
+        fields = {*options.csv.strings, *(rule.path[0] for name, rule in rules.items() if name != "time")}
+        named = (options.csv.key_column, options.signal_column, options.value_column, options.quality_column)
+        self.time_parts = self._find_time(rules.get("time"), {*fields, *filter(None, named)})
         self.time_columns = self.time_parts.columns
         self._tags = dict[tuple[str, ...], dict[str, str]]()  # of InfluxDB, by key and signal
         self._signal_names: Mapping[str, NewName] = {}
@@ -105,7 +107,8 @@ class ExportShape:
         self._filters = defaultdict[str, list[str]](list)
         for name, _, value in (text.partition("=") for text in options.only):
             self._filters[self._existing(name)].append(value)
-        used = {*self.time_columns, self._key_column, *self._filters, PANDAS_INDEX}
+        used = {self.time_columns[0], self._key_column, *self._filters, PANDAS_INDEX}
+        used |= set(self.time_columns) - fields
         self.quality = self._find_quality(rules.get(QUALITY))
         self.warning = ""
         is_rating_only = options.signal_column or (options.signals and (options.quality_column or options.good))
@@ -135,12 +138,15 @@ class ExportShape:
     def _listing(self) -> str:
         return f"the columns are {', '.join(self._names)[:500]}"
 
-    def _find_time(self, rule: FieldRule | None) -> TimeParts:
+    def _find_time(self, rule: FieldRule | None, reserved: Collection[str]) -> TimeParts:
         if rule and (path := rule.path[0]) != "time":
-            columns = list(map(self._existing, time_columns_of(path, self._names)))
+            columns, guessed = list(map(self._existing, time_columns_of(path, self._names))), []
         else:
-            columns = find_time_columns(self._sample)
-        parts = TimeParts(columns, self._sample, has_format=self._has_format, has_zone=bool(rule and rule.zone))
+            columns = find_time_columns(self._sample, reserved)
+            guessed = [name for name in columns[1:] if name.lower() != "time"]
+        has_zone = bool(rule and rule.zone)
+        parts = TimeParts(columns, self._sample, reserved, has_format=self._has_format, has_zone=has_zone)
+        parts.added[:0] = guessed
         if parts.is_range and self._options.stamp_offset_ms:
             raise Refused("its times are ranges, which are stored at their start", hint="omit --stamped end")
         return parts

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from headworks.errors import Refused
 from headworks.tabular.dates import CLOCK
@@ -19,8 +19,8 @@ _CLOCK_TITLE = re.compile(r"(time|uhrzeit|zeit|tijd)( ?[,(\[].*| (utc|gmt).*)?",
 _HOUR = re.compile(r"hour|hr|stunde|hora|heure|uur|ora", re.IGNORECASE)
 
 
-def find_time_columns(sample: Sample) -> list[str]:
-    """A time, or a date and a time of day. Raises Refused."""
+def find_time_columns(sample: Sample, reserved: Collection[str]) -> list[str]:
+    """A time, or a date and a time of day that is not `reserved`. Raises Refused."""
     titled = {name.lower(): name for name in sample if name.lower() in _TITLES}
     if titled.keys() == {"date", "time"} and "key" not in sample:
         return [titled["date"], titled["time"]]
@@ -30,7 +30,8 @@ def find_time_columns(sample: Sample) -> list[str]:
     if len(candidates) == 1 and _are_clocks(sample[candidates[0]]):
         return [*_dated(sample)[:1], candidates[0]]
     if len(candidates) == 1 or (candidates and _START.search(candidates[0])):
-        return _with_clock(candidates[0], sample)
+        first, *clock = _with_clock(candidates[0], sample)
+        return [first, *(name for name in clock if name not in reserved)]
     options = [shlex.quote(f"time={quoted_path('+'.join(_with_clock(name, sample)))}") for name in candidates[:3]]
     remedy = " or ".join(f"`--field {option}`" for option in options) or "--field time=COLUMN"
     raise Refused(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
@@ -139,7 +140,13 @@ class Undo:
         for rows in takewhile(lambda _: targets, remaining):
             for name in targets.keys() & rows.column_names:
                 if not columns.fits(rows[name], targets[name]):
-                    del targets[name]
+                    is_text = columns.find(name).type == pa.string()
+                    if targets.pop(name) is None and is_text and columns.fits(rows[name], pa.float64()):
+                        option = f"--retype {shlex.quote(f'{name}=float')}"
+                        workspace.warnings.append(
+                            f"the column `{name}` stays text, because other readings have values in it; "
+                            f"if they are all numbers, convert it with `hw topic correct` and `{option}`"
+                        )
         for name, target in targets.items():
             if target is None:
                 columns.drop(name)

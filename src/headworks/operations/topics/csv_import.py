@@ -65,9 +65,8 @@ class CsvTable:
         self._text, self.layout, names = export.text, export.layout, export.names
         options = options._replace(nulls=(*options.nulls, *export.nulls))
         if line := export.unfinished_line:
-            hint = (
-                f"wait for the file, omit the line with `--last-line {line - 1}`, or confirm it with --last-line {line}"
-            )
+            hint = f"wait for the file, or omit the line with `--last-line {line - 1}`"
+            hint += f"; if it is complete, use --last-line {line}" if export.has_all_cells else ""
             raise Refused(f"line {line} looks unfinished", hint=hint)
         time_columns = time_columns_of(".".join(time_rule.path), names) if time_rule else []
         for name in (*options.strings, options.key_column, *time_columns, *(rule.path[0] for rule in rules)):
@@ -90,14 +89,15 @@ class CsvTable:
         if time_rule:
             rows = [row.cells for row in islice(self.layout.rows(self._text), PART_ROWS)]
             sample = {name: [cells[index].strip() for cells in rows] for index, name in enumerate(names)}
+            reserved = {*options.strings, options.key_column or "", *(rule.path[0] for rule in rules)}
             self._parts = TimeParts(
-                time_columns, sample, has_format=bool(time_rule.pattern), has_zone=bool(time_rule.zone)
+                time_columns, sample, reserved, has_format=bool(time_rule.pattern), has_zone=bool(time_rule.zone)
             )
             self._times = TimeReader(self._parts, zone, time_rule.zone, time_rule.pattern, export.preamble)
             self._time_indices, self._time_nulls = list(map(names.index, self._parts.columns)), time_rule.nulls
             key_index = next((names.index(rule.path[0]) for rule in rules if rule.name == "key"), self._key_index)
             self._resolved = self._resolve_times(self._times, key_index)
-            self.warnings += filter(None, [self._times.warning, self._parts.warning])
+            self.warnings += filter(None, [self._times.warning, *self._times.column_warnings()])
 
     def close(self) -> None:
         """Delete the temporary data."""

@@ -118,6 +118,17 @@ def workbook(**sheets):
         ("t", ["01/01/2026 08:00"], "", ["01-01 07:00"]),
         ("Date/time UTC", ["2026-07-01 08:00"], "", ["07-01 08:00"]),
         *((title, ["2026-07-01 08:00"], "", ["07-01 08:00"]) for title in ("DateUTC", "dateutc", "UTCTime")),
+        ("time_pst", ["2026-01-01 08:00"], "", ["01-01 16:00"]),
+        *((title, ["2026-07-01 08:00"], "", ["07-01 12:00"]) for title in ("Time (Eastern)", "beginning_ept")),
+        (
+            "t",
+            [
+                f"07/13/2026 {span}"
+                for span in ("2:00 - 3:00 PM", "11:00 - 12:00 PM", "12:00 - 1:00 AM", "11:00 - 12:00 AM")
+            ],
+            "",
+            ["07-13 12:00", "07-13 09:00", "07-12 22:00", "07-13 21:00"],
+        ),
         ("MTU", ["01.07.2026 08:00 - 01.07.2026 09:00 (EET/EEST)"], "", ["07-01 05:00"]),
         ("t", ["2026-07-01T08:00:00.0/2026-07-01T08:01:00.0"], "", ["07-01 06:00"]),
         ("t", ["2026-07-01 Kl. 08-09"], "", ["07-01 06:00"]),
@@ -147,6 +158,8 @@ def test_both_commands_read_a_time_alike(title, texts, definition, expected):
         ("Time zone: UTC\n\ntime;v\n2026-07-01 08:00;1\n", ["07-01 08:00"]),
         ("time;TZ;v\n2026-07-01 08:00;America/New_York;1\n2026-07-01 08:00;+01:00;2\n", ["07-01 12:00", "07-01 07:00"]),
         ("Time zone: Eastern Time (US & Canada)\n\ntime;v\n2026-07-01 08:00;1\n", ["07-01 12:00"]),
+        ("All times Eastern\n\ntime;v\n2026-07-01 08:00;1\n", ["07-01 12:00"]),
+        ("Date (UTC);Time (UTC);v\n2026-07-01;08:00;1\n", ["07-01 08:00"]),
         ("UTC Offset: -0500\n\ntime;v\n2026-07-01 08:00;1\n", ["07-01 13:00"]),
         ("Time zone;-5\n\ntime;v;w\n2026-07-01 08:00;1;1\n", ["07-01 13:00"]),
         ("# Time reference: Universal time (UT)\n\ntime;v\n2026-07-01 08:00;1\n", ["07-01 08:00"]),
@@ -204,7 +217,7 @@ def test_the_ends_of_intervals_may_have_either_offset_at_a_clock_change(interval
         ("datetime;utc_offset", "2026-07-01 08:00;-3.5", "datetime", "07-01 11:30"),
         ("Date;Time;AM/PM", "07/13/2026;01:00;PM", "Date+Time", "07-13 11:00"),
         ("Date;Hour;Minute", "2026-07-01;8;5", "Date+Hour", "07-01 06:05"),
-        ("Date;Hour;Minute;Second;Half;TZ", "2026-07-01;8;5;7;pm;UTC", "Date+Hour+Minute+Second+Half", "07-01 20:05"),
+        ("Date;Hour;Minute;Second;AM/PM;TZ", "2026-07-01;8;5;7;pm;UTC", "Date+Hour+Minute+Second+AM/PM", "07-01 20:05"),
         ("Date;Hour;Min;Max", "2026-07-01;8;5;7", "Date+Hour", "07-01 06:00"),
         ("Date;Time, GMT+03:00", "2026-07-01;08:00", '"Date+Time, GMT+03:00"', "07-01 05:00"),
     ],
@@ -213,6 +226,71 @@ def test_all_columns_of_a_time_are_joined(header, cells, path, expected):
     content, field = counted(header, [cells]), f"--field {shlex.quote(f'time={path}')}"
     assert times_by_value(content) == times_by_value(content, f"--key a {field}") == [expected]
     assert produced_times(content, field) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("header", "cells", "joined"),
+    [
+        ("time;Min", "2026-07-01 08:00;12", "07-01 06:12"),
+        ("Date;Hour;Min", "2026-07-01;8;12", "07-01 06:12"),
+        ("time;Second", "2026-07-01 08:00:00;12", "07-01 06:00"),
+        ("time;Zone", "2026-07-01 08:00;WEST", "07-01 07:00"),
+        ("time;Offset", "2026-07-01 08:00;+00:05", "07-01 07:55"),
+        ("Date;Time;Shift", "2026-07-01;08:00;PM", "07-01 18:00"),
+    ],
+)
+def test_a_doubtful_column_stays_a_field_until_the_printed_option_joins_it(header, cells, joined):
+    content = counted(header, [cells])
+    readings, warnings = read(content)
+    assert ("a", "07-01 06:00", header.rpartition(";")[2]) in [reading[:3] for reading in readings]
+    (option,) = re.findall(r"`(--field[^`]+)`", warnings)
+    assert times_by_value(content, f"--key a {option}") == produced_times(content, option) == [joined]
+
+
+def test_a_joined_column_is_reported_and_one_that_an_option_names_is_not_joined():
+    content = counted("Date;Hour;Minute;tz", ["2026-07-01;8;5;UTC"])
+    assert "the time includes the columns 'Hour' and 'Minute' and 'tz'" in read(content)[1]
+    assert read(content, "--key-column tz --field m=Minute")[0] == [("UTC", "07-01 06:00", "m", 5)]
+    assert produced_times(content, "--field time=Date+Hour --key-column tz --string Minute") == ["07-01 06:00"]
+
+
+@pytest.mark.parametrize(
+    ("stated", "offered"),
+    [
+        ("GMT Standard Time", ["UTC", "Europe/London"]),
+        ("(UTC) Dublin Edinburgh Lisbon London", ["UTC", "Europe/London"]),
+        ("(UTC-03:00) Somewhere", ["-03:00"]),
+        ("UTC+5.5", ["+05:30"]),
+        ("-300", []),
+    ],
+)
+def test_a_remedy_offers_only_zones_that_fit_the_file(stated, offered):
+    with pytest.raises(Refused) as refusal:
+        read(f"Time zone: {stated}\n\ntime;v\n2026-07-01 08:00;1\n")
+    assert re.findall(r"zone=([^'`]+)'", refusal.value.hint) == offered
+
+
+def test_a_number_beside_a_complete_time_is_no_offset():
+    with pytest.raises(Refused, match="not a valid time"):
+        read(counted("Day;Hour", [f"{T};8"]), "--key a --field time=Day+Hour")
+
+
+def test_a_last_line_that_lacks_cells_cannot_be_confirmed():
+    assert read(f"time,v,w\n{T},1.25,3\n{T}:01,1.2")[1].endswith("looks unfinished")
+
+
+def test_a_reader_may_be_dropped_after_its_file_is_closed():
+    with named(counted("time", [T])) as file:
+        tables = next(Exports([file], parsed("--key a"), BERLIN, lambda _: None).read(pa.schema([])))
+        next(tables)
+    tables.close()
+
+
+def test_an_undo_warns_of_numbers_that_stay_text(history):
+    history.archive(row("a", 1, n=1))
+    history.load(row("a", 2, c="n/e"))
+    history.archive(row("a", 3, c="9.5"))
+    assert "`--retype c=float`" in " ".join(history.undo(1).warnings)
 
 
 @pytest.mark.parametrize(
@@ -373,7 +451,9 @@ REFUSALS = [
         True,
     ),
     (f"Time zone: Kabul\n\nt;v\n{T};1\n", "--field time=t", "line 4: the zone in .* is not understood", True),
-    (f"t;utc_offset;v\n{T};-300;1\n", "--field time=t", "line 2: the zone in .* is not understood", True),
+    (counted("t_ET", [T]), "--field time=t_ET", "line 2: the zone in 't_ET' is not understood", True),
+    (counted("t_est", ["2026-07-01 08:00"]), "--field time=t_est", "line 2: the file states 't_est'", True),
+    (counted("Date;HH;MM", ["2026-07-01;8;5", "2026-07-01;9;5"]), "", "line 2 of export and line 3 of export", False),
     (f"t;AM/PM;v\n{T};PM;1\n", """--field 'time=t format="%Y-%m-%d %H:%M"'""", "'AM/PM' is part of the time", True),
     (
         f",result,table,_time,_value,_field,_measurement\n,,0,{T},1,v,celsius\n,,1,{T}:05,60,v,humidity\n",
