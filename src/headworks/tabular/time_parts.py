@@ -138,7 +138,7 @@ class TimeParts:
         """Only a bare hour lacks its minutes. Smaller units are certain if they continue such columns."""
         rows = zip(*(self._sample[name] for name in self.columns), strict=True)
         is_open = not self.is_date and all(re.search(r" \d\d?$", " ".join(row)) for row in rows if any(row))
-        has_maximum = any(name.lower().startswith("max") for name in self._sample)
+        has_maximum = any(name.lower() == "max" for name in self._sample)
         for role, (title, limit, ending) in _UNITS.items():
             titled = (name for name in self._others() if title.fullmatch(name) and role not in self._roles)
             name = next((name for name in titled if _are_below(self._sample[name], limit)), "")

@@ -232,7 +232,7 @@ def test_all_columns_of_a_time_are_joined(header, cells, path, expected):
     ("header", "cells", "joined"),
     [
         ("time;Min", "2026-07-01 08:00;12", "07-01 06:12"),
-        ("Date;Hour;Min", "2026-07-01;8;12", "07-01 06:12"),
+        ("Max Wind;Date;Hour;Min", "3;2026-07-01;8;12", "07-01 06:12"),
         ("time;Second", "2026-07-01 08:00:00;12", "07-01 06:00"),
         ("time;Zone", "2026-07-01 08:00;WEST", "07-01 07:00"),
         ("time;Offset", "2026-07-01 08:00;+00:05", "07-01 07:55"),
