@@ -134,8 +134,8 @@ class Evaluation:
             measures = zip(self._report.read_measures, merged, strict=True)
             sheet.groups[group] = {measure.name: self._read(measure, item, names_keys) for measure, item in measures}
             if self._marks_late_starts(level):
-                for figures, item in zip(sheet.groups[group].values(), totals, strict=True):
-                    self._mark_late_start(figures, item, parts.values())
+                for total, item in zip(sheet.groups[group].values(), totals, strict=True):
+                    self._mark_late_start(total, item, parts.values())
         lags = {} if level.starts else self._earlier
         counterparts = {lag: self._counterparts(earlier, level, sheet.cells) for lag, earlier in lags.items()}
         self._add_former_groups(sheet, counterparts.values(), level)
