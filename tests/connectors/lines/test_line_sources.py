@@ -96,7 +96,7 @@ def test_a_serial_port_is_reopened_after_it_was_unplugged(tmp_path: Path) -> Non
 
 def test_discovery_explains_why_it_finds_no_reading(tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("1,2\n3,4\n")
-    for pattern, hint in (("*.csv", "columns=a,b,c"), ("*.log", "no file matches"), ("x?every=1s", "No such file")):
+    for pattern, hint in (("*.csv", "columns=column_1"), ("*.log", "no file matches"), ("x?every=1s", "No such file")):
         with pytest.raises(NotFound) as caught:
             discover(DiscoveryRequest(parse_address(f"file:{tmp_path}/{pattern}")))
         assert hint in caught.value.hint
