@@ -152,7 +152,7 @@ class Server:
 
 
 def _startup_settings(channel: Channel, version: int, fields: Fields) -> dict[str, str]:
-    """A client with a later minor version or with extensions of the protocol is told to use 3.0 without them."""
+    """Negotiate protocol 3.0 if the client requests a later minor version or protocol extensions."""
     if version >> 16 != protocol.VERSION_3 >> 16:
         raise unsupported("cannot log in: the client does not use version 3 of PostgreSQL's protocol")
     settings = {name: fields.string() for name in iter(fields.string, "")}

@@ -59,7 +59,7 @@ class Result(NamedTuple):
 
 
 class ClientSession(NamedTuple):
-    """What the SQL endpoint adds to a query. `rewrite` changes the syntax tree before anything else reads it."""
+    """The session options of the SQL endpoint. `rewrite` changes the syntax tree before anything else reads it."""
 
     rewrite: Callable[[duckdb.DuckDBPyConnection, Any], None]
     zone_name: str

@@ -1,4 +1,4 @@
-"""What a manager reads first: the totals, their comparison, a chart and the largest groups. Pure.
+"""The summary of a report: the totals, their comparison, a chart and the largest groups. Pure.
 
 `summary_sheet.py` and `summary_mail.py` lay it out.
 """

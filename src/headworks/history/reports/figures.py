@@ -28,7 +28,7 @@ ALL: Group = ()
 
 
 class Level(NamedTuple):
-    """What a table tells apart. `splits` are the shifts and bands in a report's `by`.
+    """The granularity of a table. `splits` are the shifts and bands in a report's `by`.
 
     `starts` has the boundaries of longer periods, each of which includes the report's periods that begin in it.
     """

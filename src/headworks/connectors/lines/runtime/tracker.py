@@ -295,7 +295,7 @@ class Tracker:
     def _may_differ(self, entry: FileEntry, successor: LogFile) -> bool:
         """Whether a vanished file may have had further rows, or its successor may begin alike by coincidence.
 
-        Each run of a tester writes `result.csv` anew, beginning with the row `OK`. A new file that reads `OK`, `FAIL`
+        Each run of a tester overwrites `result.csv`, beginning with the row `OK`. A new file that reads `OK`, `FAIL`
         looks like the old one with one more row, so its first row is skipped. Rows with their own time, or a whole mark
         of equal bytes, rule out such a coincidence, but not rows that the old file got during an outage.
         """
