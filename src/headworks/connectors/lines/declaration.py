@@ -142,7 +142,8 @@ def _validate_instrument(address: Address) -> Problem | None:
 
 def _validate_tcp(address: Address) -> Problem | None:
     is_unresolved = urlsplit(address.place.replace("[", "").replace("]", "")).netloc.rpartition(":")[2] == UNRESOLVED
-    if not is_unresolved and (server_problem(address) or urlsplit(address.place).port is None):
+    server = address._replace(options={})  # `key` is that of the records, not of TLS
+    if not is_unresolved and (server_problem(server) or urlsplit(address.place).port is None):
         return Problem("the address has no valid host and port", "write tcp://HOST:PORT")
     return _validate_instrument(address)
 

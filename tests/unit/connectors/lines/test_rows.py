@@ -201,6 +201,12 @@ def test_an_invalid_address_is_refused(address: str, message: str) -> None:
     assert problem and message in problem.message
 
 
+@pytest.mark.parametrize("source", ["file:scale.log", "serial:/dev/ttyS0", "tcp://scale:4001"])
+def test_the_key_of_the_records_is_no_tls_option(source: str) -> None:
+    parsed = parse_address(f"{source}?key=scale")
+    assert SOURCES[parsed.kind].problem(parsed) is None
+
+
 def test_a_line_that_does_not_match_causes_no_backtracking() -> None:
     assert LinePattern("(?P<a>.*a.*a.*a.*a.*a)b").search("a" * 60_000) is None
 
