@@ -51,6 +51,8 @@ def continue_task(draft: Draft, spec: UnitSpec, record: TaskRecord, tenure: str,
         recorded if record.triggers == spec.triggers else rearmed(recorded, record.triggers, spec.triggers, now)
     )
     watched = {key: replace(entry, last_at=entry.last_at + ahead_s) for key, entry in trigger_state.watched.items()}
+    if (local := draft.trigger_states.get(spec.full_name)) is not None:
+        watched = local.watched | watched  # without a position, a trigger would skip to the end of its topic again
     has_started = recorded.platform_start == record.platform_start  # else its `on-start` trigger has not fired yet
     started = draft.platform_start if has_started else 0
     unpublished = {name: replace(run, node=run.node or record.node) for name, run in trigger_state.untold.items()}

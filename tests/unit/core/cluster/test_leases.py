@@ -11,7 +11,8 @@ from headworks.model import events as e
 from headworks.model.actions import Spawn
 from headworks.model.cluster.leases import TaskRecord
 from headworks.model.cluster.placement import NodeChoice
-from headworks.model.scheduling.triggers import Every, OnStart
+from headworks.model.scheduling.trigger_input import InputItem
+from headworks.model.scheduling.triggers import Data, Every, OnStart
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, Instance, Now, Request, Run, Start, State, Status, Verb
 
@@ -111,6 +112,24 @@ def test_a_run_on_a_failed_node_has_an_unknown_exit_status(rerun_safe: bool) -> 
     assert message == "a/t#1 failed: exit status unknown (node n1 failed)"
     again = [start.nominal_at for start in turn.state.instances["a/t"].starts]
     assert (1010.0 in again) is rerun_safe
+
+
+@pytest.mark.parametrize(("previous", "expected"), [("has read", []), ("has not read", [5]), ("lacked it", [5])])
+def test_a_trigger_keeps_its_own_position_unless_the_previous_node_had_one(previous: str, expected: list[int]) -> None:
+    """The record at offset 5 arrives while the next node waits for the lease."""
+    unit = msgspec.structs.replace(TASK, triggers=(trigger := Data(topic="raw"),))
+    old = TASK if previous == "lacked it" else unit
+    events: list[e.Event] = [e.UnitLeased("a/t", 1, "n1:0")]
+    if previous == "has read":
+        events.append(e.DataArrived("a/t", trigger, places={"0": (6, 6)}))
+    record = record_of(step(node(old), events, now(1001)).state, old, "n1", now(1001))
+    begun = e.DataArrived("a/t", trigger, places={"0": (5, 5)})
+    arrived = e.DataArrived("a/t", trigger, (InputItem("0", 5, 1002.0),), {"0": (5, 6)})
+    state = step(node(unit), [begun, arrived], now(1002)).state
+    state = step(state, [e.UnitLeased("a/t", 2, "n2:1", record)], now(1030)).state
+    run = state.instances["a/t"].run
+    assert [item.number for item in (run.trigger_input.items if run and run.trigger_input else ())] == expected
+    assert state.trigger_states["a/t"].watched["0"].places == {"0": 6}
 
 
 def test_all_monotonic_timestamps_are_shifted() -> None:
