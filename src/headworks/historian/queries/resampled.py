@@ -20,6 +20,7 @@ import pyarrow.parquet as pq
 
 from headworks.client import Client
 from headworks.errors import Refused
+from headworks.foundation.redact import MARK
 from headworks.historian.exports.request import TIME, ExportRequest, Limits, checked
 from headworks.historian.queries.scan import ALL_TIME, is_constant, nodes, select_of
 from headworks.history.files import parquet_columns
@@ -117,6 +118,14 @@ def _signal(topic: str, item: Any) -> Any:
     if not dot:
         raise Refused(f"{FAILURE}: the signal {field[:40]!r} is not KEY.FIELD", hint=USAGE)
     return {"topic": topic, "key": key, "field": field}
+
+
+def check_not_redacted(request: ExportRequest) -> None:
+    """A restricted query may have copied a redacted name from another result. No reading is stored under it."""
+    for signal in request.signals:
+        if MARK in (name := f"{signal.key}.{signal.field}"):
+            hint = "run `hw query` as an administrator, or change the secret so that no key or field contains it"
+            raise Refused(f"{FAILURE}: a part of the signal's name {name[:80]!r} is redacted", hint=hint)
 
 
 def write_table(client: Client, request: ExportRequest, path: Path, progress: Callable[[str], object]) -> list[str]:

@@ -159,6 +159,8 @@ class TableCatalog:
 
     def _signals(self, name: str, directory: Path) -> Files:
         """The range has grown to whole intervals, so the first row may precede it."""
+        if self.redactor is not None:
+            resampled.check_not_redacted(self.resampled[name])
         self.unfiltered.add((resampled.FUNCTION, name))
         path, progress = directory / "signals.parquet", ThrottledProgress(self._report)
         for warning in resampled.write_table(self._client(), self.resampled[name], path, progress):

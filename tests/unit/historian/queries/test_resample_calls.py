@@ -7,6 +7,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from headworks.errors import Denied, Refused
+from headworks.foundation.redact import MARK, Redactor
 from headworks.historian.exports.request import ExportedSignal
 from headworks.historian.queries import engine, resampled
 from headworks.historian.queries.scan import ALL_TIME, Scan
@@ -31,10 +32,19 @@ def query(tmp_path, monkeypatch):
         requests, rows = [], []
         monkeypatch.setattr(resampled, "write_table", write_table)
         catalog, zone = TableCatalog(lambda: None, lambda *_: None, tmp_path, Scan(period)), PlatformZone("CET", 2)
+        catalog.redactor = guard and Redactor(["tank"])
         engine.run(sql, catalog, "256MB", lambda result: rows.extend(result.rows), guard=guard, zone=zone)
         return rows, requests
 
     return run
+
+
+@pytest.mark.parametrize("signal", [f"'{MARK}-1.level'", f"{{key: 'a', field: '{MARK}_level'}}"])
+def test_a_restricted_query_refuses_a_redacted_name(query, signal):
+    sql = f"from resample('t', ['a.v', {signal}], since := '1d')"
+    with pytest.raises(Refused, match="is redacted"):
+        query(sql)
+    assert query(sql, guard=None)[0]
 
 
 def test_signals_are_names_or_structs(query):
