@@ -188,6 +188,28 @@ def test_buffered_delayed_and_historical_values_keep_their_times(ahead_s: int) -
         assert stored_s(network, "NDATA", flow(node_s), sent_s=node_s, arrival_s=at_s) == [at_s]
 
 
+@pytest.mark.parametrize("kind", ["NDATA", "NBIRTH"])
+@pytest.mark.parametrize("step_s", [6, 30, 59])
+def test_a_small_step_back_of_the_clock_is_corrected_and_reported(kind: str, step_s: int) -> None:
+    network = Network()
+    stored_s(network, "NBIRTH", flow(0), sent_s=0, arrival_s=0)
+    for at_s in (100, 104):  # which cannot be told from a delay yet
+        stored_s(network, "NDATA", flow(at_s - step_s), sent_s=at_s - step_s, arrival_s=at_s)
+    assert not network.incidents
+    assert stored_s(network, kind, flow(115 - step_s), sent_s=115 - step_s, arrival_s=115) == [115]
+    assert f"set back by {step_s} s" in network.incidents.pop("g/n")
+    assert stored_s(network, "NDATA", flow(130 - step_s), sent_s=130 - step_s, arrival_s=130) == [130]
+    assert not network.incidents
+
+
+def test_a_backlog_or_a_repeated_delay_is_no_step_of_the_clock() -> None:
+    network = Network()
+    stored_s(network, "NBIRTH", flow(0), sent_s=0, arrival_s=0)
+    for sent_s, arrival_s in ((1, 31), (2, 31), (20, 45), (46, 46), (47, 72), (73, 76), (88, 91)):
+        assert stored_s(network, "NDATA", flow(sent_s), sent_s=sent_s, arrival_s=arrival_s) == [sent_s]
+    assert not network.incidents
+
+
 def after_outage(ahead_before_s: int, ahead_after_s: int) -> Network:
     """The node is born at 0 s, dies at 5 s, and is born again at 20 s."""
     network = Network()

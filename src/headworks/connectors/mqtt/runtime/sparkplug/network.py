@@ -33,6 +33,7 @@ from headworks.connectors.mqtt.runtime.sparkplug.signals import (
 )
 from headworks.connectors.mqtt.runtime.sparkplug.wire import Malformed
 from headworks.model.signals.device_readings import DeviceFault
+from headworks.model.signals.device_values import example
 from headworks.records.event_order import RETAINED
 from headworks.stage.live_source import MALFORMED, malformed
 from headworks.stage.signals.background_source import first_few
@@ -99,6 +100,7 @@ class Network:
     def __init__(self, known: Mapping[str, int] | None = None, now_ms: int = 0) -> None:
         self.nodes = dict[str, Node]()
         self.clocks = ClockOffsets(None)
+        self.incidents = dict[str, str]()  # by node, until they are reported
         self._signal_count = self._device_count = 0
         for path, since_ms in (known or {}).items():
             self._find(path, since_ms or now_ms)
@@ -211,6 +213,11 @@ class Network:
             records = _revived(node, now_ms) + self._follow_sequence(node, payload.sequence, now_ms)
         shows_clock = kind == "NBIRTH" or not payload.has_history
         node.clock.observe(payload.time_ms if shows_clock else None, now_ms, is_birth=kind == "NBIRTH")
+        if step_s := round(node.clock.backdated_ms / 1000):
+            self.incidents[node.path] = (
+                f"the clock of {example(node.path)} seems to have been set back by {step_s} s, so its latest changes "
+                "were stored that much too early; further times are corrected"
+            )
         if kind == "DDEATH":
             return records + self._end(device, "dead", _DEAD, now_ms)
         if kind.endswith("BIRTH"):

@@ -27,7 +27,7 @@ from headworks.foundation.sizes import pluralize
 from headworks.model.signals.device_readings import DeviceFault, SourceStatus
 from headworks.model.stage.specs import Address
 from headworks.records.event_order import HISTORICAL
-from headworks.stage import memory
+from headworks.stage import incidents, memory
 from headworks.stage.interface import Preview
 from headworks.stage.live_source import MALFORMED, Connection, LiveSource
 from headworks.stage.route import Route
@@ -173,6 +173,9 @@ class SparkplugSource(LiveSource):
             records = self._listener.receive(wait_s)
         finally:
             self.connection = Connection(self._listener.connected_s)
+        while self._listener.network.incidents:
+            path, text = self._listener.network.incidents.popitem()
+            incidents.report(text, key=f"clock:{path}")
         if time.monotonic() >= self._remember_at:
             self._remember(self._listener.network)
         return records
