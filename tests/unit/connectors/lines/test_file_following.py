@@ -269,6 +269,26 @@ def test_a_backup_may_be_overwritten_by_the_next(follow: Follow) -> None:
     assert stage.run(70) == lines(0, 6).splitlines() and not stage.incidents
 
 
+def test_rows_that_were_read_from_an_overwritten_backup_are_not_repeated(
+    follow: Follow, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(follower, "BATCH_RECORDS_MAX", 3)
+    stage = follow("*.log", fields=(("time", "time"),))
+    path = stage.append("a.log", lines(0, 2))
+    stage.run()
+    stage.append("b.log", lines(0, 45, "other"))  # a backlog, during which the copy stops waiting
+    stage.append("a.log", lines(2, 5))
+    backup = stage.touch(Path(shutil.copy(path, f"{path}.old")))
+    stage.append("a.log", lines(5, 9))
+    while len(stage.records) < 50:
+        stage.now_s += 1
+        stage.step()
+    path.rename(f"{path}.1")
+    stage.append("a.log", lines(9, 10))
+    stage.touch(Path(shutil.copy(path, backup)))
+    assert [row for row in stage.run(70) if row.startswith("line")] == lines(0, 10).splitlines()
+
+
 def test_a_newer_file_waits_for_one_that_may_be_a_copy(follow: Follow) -> None:
     stage = follow("*.log", fields=(("time", "time"),))
     path = stage.append("a-2027-01-01.log", lines(0, 2))

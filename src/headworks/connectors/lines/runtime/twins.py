@@ -31,6 +31,8 @@ class Twins:
     def advanced(self, entry: FileEntry, files: Mapping[int, LogFile], entries: Mapping[int, FileEntry]) -> FileEntry:
         """The entry after the rows that have been read from another file. Raises Replaced or OSError."""
         file = files[entry.number]
+        for number in entries.keys() - files.keys() if self._have_time else ():
+            entry = self._after_vanished_backup(file, entry, entries[number])
         siblings = (number for number, other in files.items() if other is not file and self._is_sibling(file, other))
         doubts = list[tuple[str, Mark]]()
         for rank, number in enumerate(nlargest(SIBLINGS_MAX, siblings, key=lambda number: files[number].modified_ns)):
@@ -50,6 +52,19 @@ class Twins:
             self._reported[entry.number] = occasion
             self._report(doubts[0][0] + ("" if self._have_time else "; to settle this, declare `time` in `fields`"))
         return entry
+
+    def _after_vanished_backup(self, file: LogFile, entry: FileEntry, backup: FileEntry) -> FileEntry:
+        """`tank.csv.old` was read further than `tank.csv`, and has been overwritten since. Only its marks remain."""
+        is_ahead = backup.first.offset and entry.read.offset < backup.read.offset <= file.size
+        if not (is_ahead and backup.name.endswith(".old") and backup.pace.current == Pass.ONLY):
+            return entry
+        if self._key_of(backup.name) != self._key_of(file.name):
+            return entry
+        with file.opened() as opened:
+            if any(mark_at(opened, mark.offset) != mark for mark in (backup.first, backup.read)):
+                return entry
+        skipped = entry._replace(first=backup.first, read=backup.read, pace=backup.pace)
+        return skipped.with_state(State.TORN, is_set=State.TORN in backup.state)
 
     def _is_sibling(self, file: LogFile, other: LogFile) -> bool:
         if file.path.startswith(other.path) or other.path.startswith(file.path):
