@@ -24,6 +24,7 @@ from headworks.config.building.schema_evolution import incompatible_changes, unr
 from headworks.config.building.topic_settings import build_settings
 from headworks.config.reading.regular_files import decode_text, read_regular_file
 from headworks.config.schema.topics import RecordSchema, Topic
+from headworks.foundation.control_characters import escape_controls
 from headworks.home import Layout
 from headworks.model.records.record_schema import CONSTRAINTS, names_old_draft, schema_fault
 from headworks.model.records.schema_versions import VERSION, converters_for, parse_version
@@ -130,7 +131,7 @@ def _schema(declared: Declared, name: str, settings: RecordSchema, home: str | N
     try:
         data = read_regular_file(str(file), SCHEMA_BYTES_MAX + 1)
     except OSError as error:
-        hint = f"check the path {file}"
+        hint = f"check the path {escape_controls(str(file))}"
         declared.refuse(path, f"cannot read the schema: {(error.strerror or 'unknown error').lower()}", hint)
         return None
     try:

@@ -22,6 +22,8 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
 
 def read_regular_file(path: str, bytes_max: int) -> bytes:
     """The first `bytes_max` bytes of a file. Raises OSError, also for a pipe, a socket or a device."""
+    if "\0" in path:
+        raise OSError(errno.EINVAL, "its name contains a null character", path)
     check_readable(path)
     with open(path, "rb", opener=_open_nonblocking) as file:
         if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
