@@ -14,6 +14,7 @@ from headworks.tabular.stated_zones import ZONE_LABEL, is_zone, offset_text
 
 Sample = Mapping[str, Sequence[str]]  # the cells of the first rows, by column
 MINUTE = re.compile(r"minute|minuto|minuut|min|mn", re.IGNORECASE)
+_HHMM = re.compile(r"(.*[ _(\[])?hh_?mm[)\]]?", re.IGNORECASE)
 DIRECTIVES = {  # by role, in the order of a time
     "text": "%H",
     "minute": "%M",
@@ -55,6 +56,9 @@ class TimeParts:
         self._roles = ["text"] * len(self.columns)
         self.notes, self.added, self.is_range = list[str](), list[str](), False
         self.omitted, self.doubtful = dict[str, str](), dict[str, str]()  # the role of each column
+        self._has_compact_clock = not has_format and any(
+            is_compact_clock(name, sample[name]) for name in self.columns[1:]
+        )
         self._find_ranges()
         for name in named[len(self.columns) :]:
             self._roles.append(self._role_of_named(name))
@@ -66,18 +70,22 @@ class TimeParts:
         if not has_zone and "zone" not in self._roles:
             self._find_zone()
         hours = sample[self.columns[1]][:1] if self._roles == ["text", "text"] and not has_format else []
-        self.has_hour_numbers = any(map(str.isdecimal, hours))
+        self.has_hour_numbers = any(map(str.isdecimal, hours)) and not self._has_compact_clock
 
     @property
     def is_plain(self) -> bool:
         """Whether `join` only puts spaces between the cells, and `:00` after a bare hour."""
-        return not self.is_range and (self._has_format or set(self._roles) == {"text"})
+        is_rewritten = self.is_range or self._has_compact_clock
+        return not is_rewritten and (self._has_format or set(self._roles) == {"text"})
 
     def join(self, cells: Sequence[str]) -> str:
         """The time, from the stripped cells of `columns`. A range is reduced to its start."""
         parts = dict(zip(self._roles, cells, strict=True))
         texts = [cell for role, cell in zip(self._roles, cells, strict=True) if role == "text" or self._has_format]
-        if texts[1:] and not self._has_format and re.fullmatch(r"\d\d?", texts[1]):
+        if self._has_compact_clock and re.fullmatch(r"\d{1,4}", texts[1]):
+            digits = texts[1].zfill(4)
+            texts[1] = f"{digits[:2]}:{digits[2:]}"
+        elif texts[1:] and not self._has_format and re.fullmatch(r"\d\d?", texts[1]):
             texts[1] = f"{texts[1]:0>2}:00"
         text = " ".join(texts).strip()
         if self.is_range and (match := _range(text)):
@@ -198,6 +206,11 @@ class TimeParts:
 def has_date(text: str) -> bool:
     """Whether a cell is a date, a time or a range of times."""
     return bool(DATE_AND_TIME.fullmatch(match["start"] if (match := _range(text)) else text))
+
+
+def is_compact_clock(name: str, cells: Sequence[str]) -> bool:
+    """Whether a column has times such as `0015`. Spreadsheets drop the zeros, so only its title tells 15 from 15:00."""
+    return bool(_HHMM.fullmatch(name)) and any(map(str.isdecimal, cells[:1]))
 
 
 def _is_date(text: str) -> bool:

@@ -15,6 +15,7 @@ from headworks.history.changes.load import Load
 from headworks.history.changes.recomputed import RecomputedFiles
 from headworks.history.changes.recomputed_states import without_contradicted
 from headworks.history.files import last_states
+from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.loaded_timings import load_sources
 from headworks.history.files.row_groups import ANY_TIME
 from headworks.history.reports.computing import compute
@@ -500,3 +501,17 @@ def test_a_new_type_applies_to_the_last_states(history):
     assert week(history, "mean", "speed") == {"m": (1, 1)}
     history.undo(number)
     assert week(history, "mean", "speed") == {"m": (1.4, 1)}
+
+
+@pytest.mark.parametrize("is_added", [False, True])
+def test_an_undo_keeps_the_column_and_type_that_only_a_last_state_needs(history, is_added):
+    history.archive(row("other", 19, **{"rssi" if is_added else "speed": 1}))
+    history.load(row("n", 18, speed=2.5))
+    history.load(row("m", 1, speed=1.4))
+    history.maintain("retention=10d")
+    history.undo(1)
+    schemas = []
+    history.change(Load(lambda schema: schemas.append(schema) or []), is_confirmed=False)
+    assert schemas[0].field("speed").type == "double"
+    (states,) = last_states.stored_states(history.storage, expired_before_ms(history.storage)).tables
+    assert states["speed"].to_pylist() == [1.4]

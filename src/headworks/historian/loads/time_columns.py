@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 
 from headworks.errors import Refused
 from headworks.tabular.dates import CLOCK
-from headworks.tabular.time_parts import MINUTE, Sample, has_date
+from headworks.tabular.time_parts import MINUTE, Sample, has_date, is_compact_clock
 from headworks.tabular.times import quoted_path
 
 PANDAS_INDEX = "__index_level_0__"  # the unnamed index of a table
@@ -58,6 +58,8 @@ def _with_clock(name: str, sample: Sample) -> list[str]:
         return [name]
     for following in names[names.index(name) + 1 :][:2]:
         cells = sample[following]
+        if is_compact_clock(following, cells):
+            return [name, following]
         is_hour = (ENDING.search(following) or _HOUR.fullmatch(following)) and cells[0].isdecimal()
         has_several = len(set(zip(sample[name], cells, strict=True))) > len(set(sample[name]))
         has_minutes = is_hour and any(map(MINUTE.fullmatch, names[names.index(following) + 1 :][:1]))

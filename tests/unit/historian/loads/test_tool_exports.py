@@ -218,6 +218,8 @@ def test_the_ends_of_intervals_may_have_either_offset_at_a_clock_change(interval
         ("Date;Time;AM/PM", "07/13/2026;01:00;PM", "Date+Time", "07-13 11:00"),
         ("Date;Hour;Minute", "2026-07-01;8;5", "Date+Hour", "07-01 06:05"),
         ("Date;Hour;Minute;Second;AM/PM;TZ", "2026-07-01;8;5;7;pm;UTC", "Date+Hour+Minute+Second+AM/PM", "07-01 20:05"),
+        ("Date;HHMM", "2026-07-01;2345", "Date+HHMM", "07-01 21:45"),
+        ("Date;Time (hhmm)", "2026-07-01;15", '"Date+Time (hhmm)"', "06-30 22:15"),
         ("Date;Hour;Min;Max", "2026-07-01;8;5;7", "Date+Hour", "07-01 06:00"),
         ("Date;Time, GMT+03:00", "2026-07-01;08:00", '"Date+Time, GMT+03:00"', "07-01 05:00"),
     ],
@@ -245,6 +247,14 @@ def test_a_doubtful_column_stays_a_field_until_the_printed_option_joins_it(heade
     assert ("a", "07-01 06:00", header.rpartition(";")[2]) in [reading[:3] for reading in readings]
     (option,) = re.findall(r"`(--field[^`]+)`", warnings)
     assert times_by_value(content, f"--key a {option}") == produced_times(content, option) == [joined]
+
+
+@pytest.mark.parametrize("clocks", ["0000 0015 0100 2345 2400", "0 15 100 2345 2400"])
+def test_a_column_titled_hhmm_has_hours_and_minutes(clocks):
+    content = counted("Date;HHMM", [f"2026-07-01;{clock}" for clock in clocks.split()])
+    assert times_by_value(content) == [*on("06-30", "22:00 22:15 23:00"), *on("07-01", "21:45 22:00")]
+    with pytest.raises(Refused, match="line 7"):
+        read(f"{content}2026-07-01;1275;5\n")
 
 
 def test_a_joined_column_is_reported_and_one_that_an_option_names_is_not_joined():
@@ -331,6 +341,16 @@ def test_an_undo_restores_the_columns(history):
     history.undo(4)
     history.undo(3)
     history.check(row("a", 1, n=1), row("a", 2, n=1.5, c="n/e"), row("a", 3, c="n/e"), row("a", 4, n=2))
+
+
+def test_an_undo_keeps_a_column_that_only_its_restored_rows_use(history):
+    history.archive(row("a", 1, n=1))
+    history.load(row("a", 2, c="loaded"))
+    history.archive(row("a", 3, c="live"))
+    history.load(row("a", 3, c="replaced"), replace=True)
+    history.undo(1)
+    history.undo(2)
+    history.check(row("a", 1, n=1), row("a", 3, c="live"))
 
 
 STARTS = [f"{hour:02}:00" for hour in range(24)]
