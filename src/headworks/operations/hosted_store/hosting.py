@@ -26,6 +26,7 @@ STORE_PATH = "/v1/nodes/store"
 SIZES = (3, 5, 7)
 MOVE_TIMEOUT_S = 600.0
 CATCH_UP_S = 30.0  # a member that needs longer is replaced
+SETTLE_S = 30.0  # a node that has been down for longer is not awaited
 PROCEDURE, SUBJECT = "store-host", "`hw store host`"
 FAILED = "cannot host the cluster store"
 
@@ -140,10 +141,22 @@ def _check(client: Client, nodes: Sequence[str], engine: str) -> None:
         raise Refused(f"{FAILED}: it needs 3, 5 or 7 different nodes", hint="list them, as in `hw store host a b c`")
     if missing := missing_client(f"{engine}://"):
         raise Refused(f"{FAILED}: {missing[0]}", hint=f"run `{missing[1]}` on every server")
-    states = {node["name"]: node["state"] for node in client.fetch(NodeList, "GET", "/v1/nodes")["nodes"]}
+    states = _settled_states(client, nodes)
     for node in nodes:
         if (state := states.get(node, "not in the cluster")) != "up":
             raise Refused(f"{FAILED}: node {node!r} is {state}", hint="list servers that `hw node ls` reports as up")
+
+
+def _settled_states(client: Client, names: Sequence[str]) -> dict[str, str]:
+    """Just after the store has moved, nodes are unknown or down until they have registered with the new ensemble."""
+    deadline = time.monotonic() + SETTLE_S
+    while True:
+        nodes = [node for node in client.fetch(NodeList, "GET", "/v1/nodes")["nodes"] if node["name"] in names]
+        absent_since = [node["since_at"] for node in nodes if node["state"] != "up"]
+        may_return = all(since_at is None or time.time() - since_at < SETTLE_S for since_at in absent_since)
+        if not absent_since or not may_return or time.monotonic() > deadline:
+            return {node["name"]: node["state"] for node in nodes}
+        time.sleep(replicated.POLL_S)
 
 
 def _is_healthy(client: Client, name: str) -> bool:
