@@ -11,17 +11,20 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from headworks.model.signals.validity import (
     INVALID_HEADER,
+    PARTIAL_HEADER,
     QUALITY,
     QUALITY_HEADER,
     Quality,
     declared_quality,
+    invalid_fields,
     invalid_header,
     quality_of_values,
 )
 from headworks.records.frames import Frame
-from headworks.records.typed_records import decode_fields
+from headworks.records.typed_records import decode_fields, encode_exact
 from headworks.streams.log.record_batch import Headers, Record
 
+PARTIAL = PARTIAL_HEADER, b"1"
 _NOT_GOOD = re.compile(rb'(?:uality|UALITY)"\s*:\s*"(?![Gg]ood)')
 _EXACTLY_BAD = re.compile(rb'(?:uality|UALITY)"\s*:\s*"bad"')
 
@@ -80,6 +83,18 @@ def _marked_bad(record: Record) -> Record:
 def inherited_quality(headers: Headers) -> str:
     """The quality of the reading from which a record was derived; empty if it was good."""
     return next(((value or b"").decode(errors="replace") for name, value in headers if name == QUALITY_HEADER), "")
+
+
+def without_missing(record: Record) -> Record:
+    """A record without the nulls that `fields` has filled in, so that it replaces only the values that were sent.
+
+    `{"celsius": null, "kwh": 2}` with the header `hw-partial` becomes `{"kwh": 2}`.
+    """
+    if PARTIAL not in record.headers or (fields := decode_fields(record.value, decimals=True)) is None:
+        return record
+    invalid = invalid_fields(dict(record.headers).get(INVALID_HEADER) or b"")
+    sent = {name: value for name, value in fields.items() if value is not None or name in invalid}
+    return record._replace(value=encode_exact(sent))
 
 
 def with_quality_field(value: bytes, headers: Headers) -> bytes:

@@ -193,8 +193,9 @@ def transform_of(
         from headworks.stage.transforms.fields import Interpreted
 
         address, source = parse_address(stage.source), stage.source if remembers else ""
-        is_old = SOURCES[address.kind].for_address(address).has_old_records
-        return Interpreted(dict(stage.fields), stage_zone(os.environ), transform, source, accepts_any_age=is_old)
+        kind, zone = SOURCES[address.kind].for_address(address), stage_zone(os.environ)
+        is_old, is_live = kind.has_old_records, not kind.replayable
+        return Interpreted(dict(stage.fields), zone, transform, source, accepts_any_age=is_old, reads_devices=is_live)
     return transform
 
 

@@ -13,11 +13,13 @@ from headworks.historian.charts.request import Selection
 from headworks.historian.charts.topic_scan import TopicScanner
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.signals.device_readings import DeviceUpdate, LatestRecord
-from headworks.records.doubtful_readings import with_bad_values_marked, with_quality_field
+from headworks.records.doubtful_readings import with_bad_values_marked, with_quality_field, without_missing
+from headworks.records.sql.rows import headers_column
 from headworks.signals.readings import quality_of, readings_of
 from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.alarms.invalid_readings import InvalidReadings
 from headworks.stage.signals.feed import DeviceFeed
+from headworks.stage.signals.topic_tail import NewestRecords
 from headworks.stage.transforms.fields import Interpreted
 from headworks.stage.transforms.reading_series import readings_in
 from headworks.stage.transforms.transform import Sql, Unchanged
@@ -100,3 +102,56 @@ def test_a_bad_message_with_a_null_is_not_taken_for_a_partly_failed_poll():
     assert InvalidReadings(RuleSpec("high", when="level > 3")).is_doubtful(bad)
     latest = LatestRecord("tank", 0, with_quality_field(bad.value, bad.headers), 0, 0)
     assert {reading.quality for reading in readings_of(latest, DeviceUpdate("", 0, "", "", {}, []))} == {"bad"}
+
+
+OVEN = {"celsius": "float", "door": "text", "kwh": "float"}
+BAKING = {"celsius": 200, "door": "closed", "kwh": 1}
+
+
+def oven(*payloads, sql=""):
+    return derived(Interpreted(OVEN, UTC, Sql(sql) if sql else Unchanged(), reads_devices=True), *payloads)
+
+
+def current_readings(records):
+    feed = DeviceFeed("readings", "mqtt", {})
+    feed.add(records)
+    update = feed.update_after(0)
+    newest = {item.field: item for record in update.records for item in readings_of(record, update, {"celsius", "kwh"})}
+    return {name: item.value if item.quality == "good" else "invalid" for name, item in newest.items()}
+
+
+@pytest.mark.parametrize("sql", ["", "select celsius, door, kwh * 1 as kwh from records"])
+@pytest.mark.parametrize(
+    ("later", "expected"),
+    [
+        ([{"kwh": 2}], {"kwh": 2}),
+        ([{"kwh": 2}, {"door": "open"}], {"kwh": 2, "door": "open"}),
+        ([BAKING | {"celsius": None}], {"celsius": "invalid"}),
+        ([{"quality": "bad"}], dict.fromkeys(OVEN, "invalid")),
+        ([{"quality": "offline"}, {"kwh": 3}], dict.fromkeys(OVEN, "invalid") | {"kwh": 3}),
+    ],
+)
+def test_a_field_that_a_message_lacks_keeps_its_current_value(sql, later, expected):
+    assert current_readings(oven(BAKING, *later, sql=sql)) == BAKING | expected
+
+
+def test_an_invalid_value_in_a_partial_message_ends_only_its_own_signal():
+    assert current_readings(oven(BAKING, {"celsius": "E-17", "kwh": 2})) == BAKING | {"celsius": "invalid", "kwh": 2}
+
+
+def test_a_partial_message_keeps_its_nulls_in_the_topic_and_is_restored_without_them():
+    _, partial = records = oven(BAKING, {"door": "open"})
+    assert (json.loads(partial.value), headers_column(partial)) == (dict.fromkeys(OVEN) | {"door": "open"}, None)
+    newest = NewestRecords()
+    newest.add(records)
+    assert [json.loads(record.value) for record in newest.records.values()] == [BAKING, {"door": "open"}]
+    assert quality_of(without_missing(partial).value, numeric={"celsius", "kwh"}) == "good"
+
+
+def test_a_last_will_ends_the_values_of_a_stage_with_fields():
+    records = oven(BAKING, {"quality": "bad"})
+    (cell,) = cells_by_key(records, [], [measure("min", "celsius")], 60)["tank"].values()
+    assert (cell["min"], cell["coverage"]) == (200, 0.5)
+    assert readings_in(records[1], ["celsius"]) == {"celsius": None}
+    other = Interpreted(OVEN, UTC, Unchanged()).apply("raw", 0, records_of({"quality": "uncertain"}, {"state": "on"}))
+    assert (list(other.records), sorted(other.failed)) == ([], [0, 1])

@@ -20,6 +20,7 @@ QUALITY_NAMES = (QUALITY, "Quality", "QUALITY")
 NON_SIGNALS = frozenset(["key", "time", "headers", QUALITY])  # columns that have no kind of their own
 QUALITY_HEADER = "hw-quality"  # `bad` or `uncertain`, if a stage has dropped that field
 INVALID_HEADER = "hw-invalid"  # lists the fields that are null because their value was invalid, as a JSON array
+PARTIAL_HEADER = "hw-partial"  # the other nulls stand for fields that the device's message lacked
 Quality = Literal["good", "uncertain", "bad"]
 SignalKind = Literal["sampled", "on_change", "unknown"]
 # What a source has received, after an outage, of the messages that it missed: none, all of them with their time of

@@ -23,6 +23,7 @@ from headworks.model.escaping import encode_json
 from headworks.model.records.field_types import BOOLEAN, FLOAT64, FRACTIONAL, JSON_NULL, FieldType, FieldTypes, fits
 from headworks.model.records.wire_format import without_schema_id
 from headworks.model.signals.device_values import NUMERIC, compared_number, is_placeholder, number_or_text
+from headworks.model.signals.validity import PARTIAL_HEADER
 from headworks.records.captured_changes import CHANGE_HEADER, INPUT_HEADER
 from headworks.records.event_order import ORDER_HEADER
 from headworks.records.record_fields import decoding_fault, text_of
@@ -46,7 +47,7 @@ from headworks.records.typed_records import (
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.record_columns import RecordColumns
 
-_HIDDEN_HEADERS = (TYPES_HEADER, CHANGE_HEADER, INPUT_HEADER, ORDER_HEADER)
+_HIDDEN_HEADERS = (TYPES_HEADER, CHANGE_HEADER, INPUT_HEADER, ORDER_HEADER, PARTIAL_HEADER)
 FIELDS_MAX = 900  # columns of a row; SQLite limits the parameters of a statement
 SHAPES_MAX = 500  # cached combinations of fields
 SIGNATURES_MAX = 5000  # cached combinations of value types, over all shapes

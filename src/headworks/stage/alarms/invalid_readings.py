@@ -12,7 +12,7 @@ from headworks.model.alarms.rules import RuleSpec
 from headworks.model.alarms.thresholds import fields_in
 from headworks.model.signals.device_values import NUMERIC
 from headworks.model.signals.validity import QUALITY, is_outage_marker, quality_of_values
-from headworks.records.doubtful_readings import inherited_quality, is_rated_down, with_quality_field
+from headworks.records.doubtful_readings import inherited_quality, is_rated_down, with_quality_field, without_missing
 from headworks.records.sql.predicates import Comparison, bare_field
 from headworks.records.sql.rows import plain_value
 from headworks.records.sql.statements import ALONE
@@ -35,10 +35,8 @@ class InvalidReadings:
         """A record with `quality` as the device list shows it, unless the rule names the record's own spelling."""
         if record.value is None:
             return record
-        quality, fields = (
-            quality_of(with_quality_field(record.value, record.headers)),
-            decode_fields(record.value, decimals=True),
-        )
+        quality = quality_of(with_quality_field(without_missing(record).value or b"", record.headers))
+        fields = decode_fields(record.value, decimals=True)
         if fields is None:
             value = plain_value(record)
             if isinstance(value, bytes) or str(value).lstrip().startswith("{"):

@@ -40,7 +40,7 @@ from headworks.model.signals.device_readings import (
     TopicMark,
 )
 from headworks.model.signals.validity import Recovery
-from headworks.records.doubtful_readings import with_quality_field
+from headworks.records.doubtful_readings import PARTIAL, with_quality_field, without_missing
 from headworks.records.event_order import HISTORICAL, RETAINED, is_imported
 from headworks.records.frames import Frame
 from headworks.signals.intervals import after_gap, message_gap_s
@@ -142,6 +142,8 @@ class DeviceFeed:
         self._active_at = now_s = self._clock()
         if records:
             frame = Frame.of(records)
+            if PARTIAL[0] in frame.header_names:
+                frame = Frame.of(list(map(without_missing, records)))
             columns = _Columns.of(frame, first_number)
             if len(columns.keys) < len(records) and any(item.value and not _is_reading(item) for item in records):
                 self._note_dropped(SIZE_LIMIT, now_s)

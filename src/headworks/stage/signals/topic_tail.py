@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 import msgspec
 
 from headworks.model.signals.device_readings import RECORDS_MAX, TopicMark
+from headworks.records.doubtful_readings import without_missing
 from headworks.records.event_order import HISTORICAL, RETAINED
 from headworks.streams.client.group_offsets import offsets_at
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch
@@ -49,7 +50,7 @@ class NewestRecords:
     def add(self, records: Sequence[Record]) -> None:
         """A tombstone has the shape -1. A retained message does not replace a live one, nor does history."""
         newest, shape = self.records, self._shape
-        for record in (record for record in records if HISTORICAL not in record.headers):
+        for record in (without_missing(record) for record in records if HISTORICAL not in record.headers):
             identity = record.key or b"", -1 if record.value is None else shape(record.key, record.value)
             if RETAINED in record.headers and RETAINED not in newest.get(identity, record).headers:
                 continue

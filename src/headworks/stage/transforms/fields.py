@@ -27,14 +27,15 @@ from headworks.errors import Error, Refused
 from headworks.model.records.field_types import FLOAT64, FieldType
 from headworks.model.records.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.model.signals.device_readings import KEY_BYTES_MAX
-from headworks.model.signals.validity import INVALID_HEADER, invalid_header
+from headworks.model.signals.validity import INVALID_HEADER, invalid_header, quality_of_values
 from headworks.model.stage.specs import FORMAT_FIELD
-from headworks.records.doubtful_readings import rated_down, with_doubt_of
+from headworks.records.doubtful_readings import PARTIAL, rated_down, with_doubt_of
 from headworks.records.event_order import instant_ms
 from headworks.records.typed_records import (
     CACHED_HEADERS_MAX,
     DEPTH_MAX,
     TYPES_HEADER,
+    decode_fields,
     encode_exact,
     parse_types,
     types_header,
@@ -73,6 +74,7 @@ class Interpreter:
         self._expects_old_times = any(rule.age_s_max for rule in self.rules)
         self._reads_files = age_s_max == inf  # only their rows have an order that tells the instant
         self.clocks = ClockOffsets(None)
+        self.marks_partial = False  # see `PARTIAL_HEADER`
         self._wildcards = [converter for converter in self._converters if converter.rule.name.endswith("*")]
         named = [rule for rule in self.rules if not rule.name.endswith("*")]
         self._consumed = {rule.path for rule in named if not rule.metadata}
@@ -107,7 +109,8 @@ class Interpreter:
         near = [near_ms] * len(inputs) if near_ms else list(map(instant_ms, inputs)) if self._reads_files else times_ms
         named = [converter for converter in self._converters if converter not in self._wildcards]
         columns = {converter.rule.name: converter.column(raw[converter.rule.name], near) for converter in named}
-        empty = self._without_readings(raw, values)
+        doubtful, empty = list(rated_down(inputs)), self._without_readings(raw, values)
+        bad = {index for index in doubtful if quality_of_values(decode_fields(values[index]) or {}) == "bad"}
         if "key" in columns:
             keys = tuple(old if new is None else new.encode() for old, new in zip(keys, columns["key"], strict=True))
         if "time" in columns:
@@ -125,13 +128,15 @@ class Interpreter:
         for index, names in self._invalid_fields(raw, columns).items():
             header = INVALID_HEADER, invalid_header(names).encode()
             results[index] = results[index]._replace(headers=(*results[index].headers, header))
-        for index in rated_down(inputs):
+        for index in doubtful:
             results[index] = with_doubt_of(inputs[index], results[index])
+        for index in self._partial(raw) - bad if self.marks_partial else ():
+            results[index] = results[index]._replace(headers=(*results[index].headers, PARTIAL))
         if payloads and None in values:  # tombstones
             results = [old if old.value is None else new for old, new in zip(inputs, results, strict=True)]
-        if empty:
-            failed |= {origins[index]: "the value has none of the `fields`" for index in sorted(empty)}
-            kept = [index for index in range(len(results)) if index not in empty]
+        if foreign := empty - bad:  # a last will has nothing but its quality
+            failed |= {origins[index]: "the value has none of the `fields`" for index in sorted(foreign)}
+            kept = [index for index in range(len(results)) if index not in foreign]
             return [results[index] for index in kept], [origins[index] for index in kept], failed
         return results, origins, failed
 
@@ -171,6 +176,13 @@ class Interpreter:
                     if value is None and given is not None and given is not UNSET:
                         invalid.setdefault(index, []).append(name)
         return invalid
+
+    def _partial(self, raw: Mapping[str, list[Any]]) -> set[int]:
+        """The messages that lack a reading. One that also has a null of its own may be reporting a failure."""
+        columns = [raw[name] for name in self._readings if not name.endswith("*")]
+        if not any(UNSET in column for column in columns):
+            return set()
+        return {index for index, row in enumerate(zip(*columns, strict=True)) if UNSET in row and None not in row}
 
     def _without_readings(self, raw: Mapping[str, list[Any]], values: Sequence[bytes | None]) -> set[int]:
         """Messages of another kind become dead letters, since a row of nulls would lose their content."""
@@ -256,10 +268,12 @@ class Interpreted:
         source: str = "",
         *,
         accepts_any_age: bool = False,
+        reads_devices: bool = False,
     ) -> None:
         self._notices, self._transform = Notices(), transform
         self.lookups = lookups_of(transform)
         self._interpreter = Interpreter(fields, zone, self._report, inf if accepts_any_age else AGE_S_MAX)
+        self._interpreter.marks_partial = reads_devices
         settings = source, fields.get(FORMAT_FIELD, "")
         self._digests = {name: digest(*settings, name, text) for name, text in fields.items() if name != FORMAT_FIELD}
         self._is_remembering, self._unmatched = bool(source), set(self._digests)

@@ -142,6 +142,7 @@ class StationDevices:
     def _last_records(
         self, node: str, devices: Iterable[Device], contact_at: float | None
     ) -> dict[tuple[str, str], LatestRecord]:
+        from headworks.records.doubtful_readings import without_missing
         from headworks.streams.client.connect import connect
         from headworks.streams.client.interface import END
         from headworks.streams.client.last_records import last_records
@@ -154,6 +155,6 @@ class StationDevices:
         with connect(self._context.broker.place(), 0.0) as cluster:
             for topic in keys.keys() & cluster.topics().keys():
                 for key, record in last_records(cluster, topic, node, keys[topic], before_ms).items():
-                    value = redactor.known_bytes(record.value or b"{}")
+                    value = redactor.known_bytes(without_missing(record).value or b"{}")
                     latest[topic, key.decode()] = LatestRecord(key.decode(), 0, value, record.timestamp_ms, 0)
         return latest
