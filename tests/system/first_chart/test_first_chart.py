@@ -75,7 +75,7 @@ def test_mqtt_topics_get_a_stage_for_each_kind_of_message(here: Site, tmp_path: 
             ("meter ${env:HOME}?/power", "value"): 1200,
             ("tele/attic/LWT", "value_text"): "Online",
         }
-        assert "'camera'" in done.err
+        assert "'camera'" in done.err and "sent less often" in done.err
         assert not any("cret@" in text for text in (done.out, done.err, (here.folder / "platform.yaml").read_text()))
         assert (here.home / "secrets/device-password").read_text() == "s3/cret"
         tried = here.hw("stage", "try", "power", "-n", "1", "--json").good().json["records"]

@@ -62,7 +62,9 @@ def change_view(response: Answer, display: Display, zone: tzinfo) -> list[str]:
     if invalid := response.get("invalid"):
         notes.append(f"invalid readings: {pluralize(invalid, 'row')} with an outage marker or bad quality")
     if intervals := response.get("intervals"):
-        notes.append(f"interval: {', '.join(map(_interval, intervals[:KEYS_MAX]))}")
+        is_unknown = any(entry["kind"] == "unknown" for entry in intervals)
+        hint = "; declare it with `--interval 15m` or `--interval changes`" if is_unknown else ""
+        notes.append(f"interval: {', '.join(map(_interval, intervals[:KEYS_MAX]))}{hint}")
     notes += [f"warning: {warning}" for warning in response["warnings"]]
     if not response["has_effect"]:
         return ["nothing to change", *notes]

@@ -128,6 +128,7 @@ def _stage_lines(stage: StageDraft) -> Iterator[str]:
         yield _commented(f"    tags: {_literal(stage.tags.address)}", "a row for each value to read")
     if stage.fields:
         yield from _field_lines(stage.fields)
+        yield "    # device_interval: changes  # if devices send only changes; otherwise their interval, such as 30s"
     yield "    to: readings"
 
 
@@ -135,7 +136,7 @@ def _field_lines(fields: ProposedFields) -> Iterator[str]:
     """A time without an offset would be read as UTC, so it is only suggested."""
     if fields.payload_format != "json":
         yield f"    format: {fields.payload_format}"
-    yield _commented("    fields:", "NAME: PATH TYPE, from the messages that were received")
+    yield _commented("    fields:", "NAME: PATH TYPE, from the messages that were received; add any others")
     for name, definition in fields.entries.items():
         entry = f"{_scalar(name)}: {_literal(definition)}"
         yield f"      # {entry}{fields.zone_note}" if name == "time" and fields.zone_note else f"      {entry}"

@@ -39,8 +39,9 @@ def discover(request: DiscoveryRequest) -> Discovery:
         advice = f"to read Sparkplug B, end the address with /{SPARKPLUG_ROOT}/#?format=sparkplug&rebirth=true"
         discovery = discovery._replace(warnings=[*discovery.warnings, advice])
     if is_complete:
-        return discovery
-    warning = f"stopped listening after {pluralize(len(samples), 'topic')}; use a narrower topic filter"
+        warning = f"listened for {request.wait_s:g} s; add any value that is sent less often to the stage's `fields`"
+    else:
+        warning = f"stopped listening after {pluralize(len(samples), 'topic')}; use a narrower topic filter"
     return discovery._replace(warnings=[warning, *discovery.warnings])
 
 
