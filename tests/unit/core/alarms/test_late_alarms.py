@@ -113,3 +113,14 @@ def test_a_server_raises_a_late_alarm_at_once_with_its_true_times():
     (alert,) = judge({}, findings, Memory(), settings, Now(wall=600, steady=1)).raised
     assert event_data(alert).items() >= {"since": 60, "until": 90}.items()
     assert resolved_text(alert, "resolved", 700) == "resolved (alert lasted 30 s)"
+
+
+def test_a_device_that_fails_again_replaces_its_late_alarm_even_if_that_is_acknowledged():
+    about, settings = "device:field/plc:oven@north", AlertSettings()
+    ended = Problem(about, "reported late, it has ended", items=(7,), period=(60, 90))
+    current = Problem(about, "is disconnected")
+    alert = Alert(ended, 60, 600, 600, taken_by="ada", taken_at=605)
+    now = Now(wall=600 + settings.after_s, steady=1)
+    assert judge({about: alert}, Findings([ended], {}), Memory(), settings, now) is None
+    assert judge({about: alert}, Findings([current], {}), Memory(), settings, now).repeated == (current,)
+    assert not alert.is_acknowledged(current)
