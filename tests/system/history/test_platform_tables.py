@@ -1,9 +1,12 @@
 """The signals, current values and alarms as tables, and the list of all tables."""
 
 import json
+from types import SimpleNamespace
 
 from headworks.client import Client
 from headworks.historian.queries.listing import table_columns, table_names
+from headworks.historian.queries.platform_tables import read_table
+from headworks.nodes import identity
 from headworks.operations.platform_zone import PlatformZone
 from support.cli import site
 from support.secret_commands import set_secret
@@ -68,3 +71,15 @@ def test_the_platform_has_tables_of_its_own(tmp_path):
         assert columns["reports", "heat"]["mean"] == "DOUBLE"
         described = rows("select column_name, column_type from (describe platform.alarms)")
         assert list(columns["platform", "alarms"].items()) == described
+
+
+def test_a_signal_of_another_node_has_the_topic_of_its_history(tmp_path):
+    reading = {"field": "level", "value": 1, "at": 0, "unit": "", "state": "good", "quality": "good"}
+    devices = [
+        {"topic": "buffer", "shared_topic": shared, "key": "tank", "node": node, "labels": {}, "readings": [reading]}
+        for node, shared in (("hub", "readings"), ("north", "readings"), ("south", ""))
+    ]
+    client = SimpleNamespace(home=tmp_path, call=lambda *_, **__: {"devices": devices, "total": 3, "omitted": 0})
+    identity.save(tmp_path, identity.Identity("hub", "plant", "hub:7443", ":7443", "hub", "hub:7443", "1"))
+    table, _ = read_table(client, "current_values", range(0))
+    assert table["topic"].to_pylist() == ["buffer", "readings", "buffer"]

@@ -17,6 +17,7 @@ from headworks.core.alarms.episode_log import EPISODES_MAX
 from headworks.errors import NotFound
 from headworks.history.files.parquet_columns import TIME
 from headworks.names import EVERY
+from headworks.nodes import identity
 from headworks.roles import is_internal_topic
 from headworks.signals.catalog import type_of
 
@@ -65,13 +66,19 @@ def _signals(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
 
 
 def _live_readings(client: Client, warn: _Warn) -> Iterator[tuple[_Row, _Row, _Row]]:
-    """The columns that name each signal, its device, and its reading."""
+    """The columns that name each signal, its device, and its reading.
+
+    A query cannot read another node's own topic, so such a signal has the shared topic with its history.
+    """
+    here = identity.load(client.home)
     response = client.call("GET", "/v1/devices", limit=DEVICES_MAX, redacted=1, order="natural", node=EVERY)
     _warn_of_nodes(response, warn)
     if response["omitted"] or response["total"] > len(response["devices"]):
         warn("some devices are missing, because there are too many")
     for device in response["devices"]:
-        names = {"topic": device["topic"], "key": device["key"], "node": device["node"] or None}
+        is_remote = here is not None and device["node"] not in ("", here.name)
+        topic = device["shared_topic"] if is_remote and device["shared_topic"] else device["topic"]
+        names = {"topic": topic, "key": device["key"], "node": device["node"] or None}
         names["labels"] = json.dumps(device["labels"])
         for reading in device["readings"]:
             if reading["field"] not in device["labels"]:
