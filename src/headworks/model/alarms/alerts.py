@@ -89,7 +89,7 @@ class Alert(msgspec.Struct, frozen=True):
         return bool(self.taken_by) and problem.recurred_at <= self.taken_at and not self.omits_items(problem)
 
     def omits_items(self, problem: Problem) -> bool:
-        """Whether the problem now lists something that the last message did not, or has recurred after a late report."""
+        """Whether the problem lists something that the last message did not, or has recurred since a late report."""
         if self.problem.period and not problem.period:
             return True
         return bool(problem.items) and not set(problem.items).issubset(self.problem.items)
