@@ -113,6 +113,13 @@ def test_the_system_process_starts_no_module_of_the_command_line() -> None:
     assert users and not [path for path in users if path.startswith(("headworks/system/", "headworks/operations/"))]
 
 
+def test_workers_and_rules_import_no_event_loop() -> None:
+    """asyncio and ssl would cost each worker about 3 MB."""
+    modules = "headworks.stage.worker, headworks.stage.running, headworks.stage.alarms.alert_rule"
+    code = f"import sys, {modules}; print(*sys.modules.keys() & {{'asyncio', 'ssl'}})"
+    assert subprocess.check_output([sys.executable, "-c", code], text=True).split() == []
+
+
 def test_every_module_is_used() -> None:
     """Modules imported only by tests count as unused."""
     unused_modules = [line for line in unused(sources(ROOT / "src")) if line.partition(": ")[0] not in ENTRY_POINTS]

@@ -1,11 +1,12 @@
-"""Formatting of counts, sizes and percentages, and batching by size. Pure."""
+"""Formatting of counts, lists, sizes and percentages, and batching by size. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TypeVar
 
 T = TypeVar("T")
+NAMES_SHOWN_MAX = 5
 
 
 def size(count: float | None) -> str:
@@ -43,3 +44,9 @@ def batches(items: Iterable[T], size_of: Callable[[T], int], bytes_max: int, cou
 def pluralize(count: int, noun: str) -> str:
     """`1 unit`, `2 units`."""
     return f"{count} {noun}" + ("" if count == 1 else "s")
+
+
+def first_few(entries: Sequence[str]) -> str:
+    """A list for a warning."""
+    more = f" and {len(entries) - NAMES_SHOWN_MAX} more" if len(entries) > NAMES_SHOWN_MAX else ""
+    return f"{', '.join(entries[:NAMES_SHOWN_MAX])}{more}"

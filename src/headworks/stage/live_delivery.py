@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
 from msgspec.structs import replace
 
@@ -24,13 +24,15 @@ from headworks.stage.interface import Ends
 from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.live_source import LiveSource
 from headworks.stage.route import Route
-from headworks.stage.signals.background_source import BackgroundSource
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.signals.topic_tail import edge_offsets
 from headworks.stage.tick.tick import Tick
 from headworks.stage.transforms.transform import Result, Transform, Unchanged
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
+
+if TYPE_CHECKING:  # other stages do not need asyncio and its memory
+    from headworks.stage.signals.background_source import BackgroundSource
 
 MARK_S, IDLE_MARK_S = 10.0, 300.0  # between the marks of a stage that writes, and of one that does not
 BLOCKED_S = 20.0  # a longer step keeps changes from the device table, as when the broker of the topic is frozen
@@ -127,8 +129,8 @@ class LiveSourceDelivery(Delivery):
 
     def offer_turns(self, tick: Tick) -> None:
         """A source that receives in the delivery's thread needs that for itself."""
-        if isinstance(self._live_source, BackgroundSource):
-            self._live_source.join_tick(tick.wake)
+        if self._live_source.has_own_thread:
+            cast("BackgroundSource", self._live_source).join_tick(tick.wake)
             self._tick = tick
 
     def _input_tick(self) -> Tick | None:
@@ -136,7 +138,7 @@ class LiveSourceDelivery(Delivery):
 
     @property
     def has_input(self) -> bool:
-        return cast(BackgroundSource, self._live_source).has_unreceived
+        return cast("BackgroundSource", self._live_source).has_unreceived
 
     def plan_turn(self) -> None:
         super().plan_turn()

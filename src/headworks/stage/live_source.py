@@ -60,6 +60,7 @@ class LiveSource:
     """
 
     has_sender_queue = False  # the sender keeps messages while the stage does not receive
+    has_own_thread = False  # it is a `BackgroundSource`
     is_in_tick = False  # it keeps to the grid of the worker's other sources, so that they share their commits
     has_fixed_fields = False  # all records of a key have the same fields, in the same order
     notes_time = False  # the note is the time of the last batch, from which the next run measures its gap

@@ -1,6 +1,6 @@
 """The latest reading of each named value, such as a tank level, with its timestamp and quality.
 
-    values = await open_values(home / "runtime/data")
+    values = await embedded.open_values(home / "runtime/data")
     await values.set([Reading("plc.level", 1.62, time.time())], by="main/plc-poller")
     [level] = await values.get(["plc.level"])
     watch = await values.watch(["plc.*"])
@@ -26,12 +26,9 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from headworks.model.signals.validity import Quality
-from headworks.values.embedded import open_values
 from headworks.values.types import Changes, Reading, Scalar, SetResult, Value, matcher
 
-__all__ = [
-    "Changes", "Engine", "Quality", "Reading", "Scalar", "SetResult", "Value", "Watch", "matcher", "open_values",
-]  # fmt: skip
+__all__ = ["Changes", "Engine", "Quality", "Reading", "Scalar", "SetResult", "Value", "Watch", "matcher"]
 
 
 class Watch(Protocol):

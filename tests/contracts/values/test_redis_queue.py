@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from headworks.values import Reading, open_values
-from headworks.values.embedded import Embedded
+from headworks.values import Reading
+from headworks.values.embedded import Embedded, open_values
 from headworks.values.redis import READINGS, VALUES, RedisMirror
 from support.redis import Server, redis_server
 from support.store import asynchronous

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import Unavailable
-from headworks.values import Changes, Engine, Reading, Watch, open_values
+from headworks.values import Changes, Engine, Reading, Watch
+from headworks.values.embedded import open_values
 from headworks.values.redis import VALUES, RedisMirror
 from support.redis import Server, redis_server
 from support.waiting import wait_for_async

@@ -13,7 +13,7 @@ from pathlib import Path
 import headworks.system.__main__
 from headworks.store import open_store
 from headworks.system.startup.predecessor import LATER
-from headworks.values import open_values
+from headworks.values.embedded import open_values
 
 async def begin(folder):
     await (await open_store(folder)).close()

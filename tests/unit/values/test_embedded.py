@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 
 from headworks.signals.limits import LASTS_S, value_limit_conditions
-from headworks.values import Reading, embedded, open_values
+from headworks.values import Reading, embedded
+from headworks.values.embedded import open_values
 from headworks.values.types import ReadingColumns
 
 

@@ -29,6 +29,7 @@ from headworks.connector_api.lists.device_lists import unpack
 from headworks.connector_api.registry import SOURCES, parse_address
 from headworks.errors import Error, NotFound, Refused
 from headworks.foundation import installer
+from headworks.foundation.sizes import first_few
 from headworks.model.access.secrets import next_version
 from headworks.native.private_directories import make_private_directory
 from headworks.operations.extra_packages import install_extras
@@ -42,7 +43,6 @@ from headworks.operations.platform_start import home_mode
 from headworks.operations.topics.source_sample import sample_source
 from headworks.operations.working_copy import WorkingCopy
 from headworks.stage.offline.runner import OfflineStage, Output, Runner, stage_process
-from headworks.stage.signals.background_source import first_few
 from headworks.stage.transforms.field_proposal import ProposedFields, proposed_fields
 from headworks.streams.log.record_batch import Record
 

@@ -30,6 +30,7 @@ from msgspec.structs import replace
 
 from headworks.connector_api.claims import digest
 from headworks.errors import Refused
+from headworks.foundation.sizes import first_few
 from headworks.model.alarms.alerts import Occurrence
 from headworks.model.alarms.rules import (
     ALARMS_MAX,
@@ -92,7 +93,6 @@ from headworks.stage.alarms.violations import (
     restart,
 )
 from headworks.stage.notices import Notices
-from headworks.stage.signals.background_source import first_few
 from headworks.stage.signals.device_time import AHEAD_S_MAX, arrival_ms_of
 from headworks.stage.transforms.late_keys import ClocksSetBack, LateKeys
 from headworks.stage.transforms.state_store import StateStore

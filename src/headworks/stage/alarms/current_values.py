@@ -18,12 +18,12 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from headworks.errors import NotFound
+from headworks.foundation.sizes import first_few
 from headworks.model.signals.current_values import PATH, KnownDevice, RuleStart
 from headworks.records.event_order import RETAINED
 from headworks.records.frames import Frame
 from headworks.records.truncation import marker_indexes
 from headworks.signals.readings import quality_of
-from headworks.stage.signals.background_source import first_few
 from headworks.stage.signals.device_time import arrival_ms_of
 from headworks.stage.signals.topic_tail import NewestRecords, batches_between, edge_offsets
 from headworks.streams.client.interface import END, START, KafkaClient

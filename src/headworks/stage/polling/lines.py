@@ -13,10 +13,10 @@ from headworks.connector_api.polling.driver import Bad, DeviceUnavailable, Drive
 from headworks.connector_api.polling.fields import Reading
 from headworks.foundation.addresses import join_host_port
 from headworks.foundation.control_characters import one_line, strip_controls
+from headworks.foundation.sizes import NAMES_SHOWN_MAX, first_few
 from headworks.model.signals.device_readings import DeviceFault
 from headworks.stage.polling.line_schedule import TIMER_TOLERANCE, LineSchedule
 from headworks.stage.polling.line_session import LineSession
-from headworks.stage.signals.background_source import NAMES_SHOWN_MAX, first_few
 
 REASON_CHARS_MAX = 300
 # A gateway is blamed without trying its other devices after so many timeouts in a row, and so long without a response.

@@ -19,6 +19,7 @@ from headworks.connector_api.polling.devices import PolledDevice
 from headworks.connector_api.polling.driver import Driver
 from headworks.errors import Unavailable
 from headworks.foundation.durations import duration
+from headworks.foundation.sizes import first_few
 from headworks.model.records.field_types import TEXT
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.native import event_loop
@@ -30,7 +31,7 @@ from headworks.stage.open_files import raise_file_limit
 from headworks.stage.polling.lines import DeviceState, PolledLine, lines_of
 from headworks.stage.polling.preview_table import preview_table
 from headworks.stage.route import Route
-from headworks.stage.signals.background_source import BackgroundSource, first_few
+from headworks.stage.signals.background_source import BackgroundSource
 from headworks.stage.signals.named_values import publish_values
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.unit.outbox import ReadingColumns

@@ -21,7 +21,6 @@ from headworks.streams.log.record_batch import Record
 BUFFER_BYTES_MAX = 16 << 20  # of the record values that wait for the topic
 TAKEN_BYTES_MAX = 2 << 20  # for one commit
 CLOSE_S = 2.0
-NAMES_SHOWN_MAX = 5
 log = logging.getLogger("headworks")
 
 
@@ -47,6 +46,7 @@ class _LoopThread(threading.Thread):
 class BackgroundSource(LiveSource):
     """See `LiveSource`. An outage sets `warning` instead of raising, so downstream windows keep closing."""
 
+    has_own_thread = True
     notes_time = True
     contents = "readings"
     recovery_message = "polling has recovered"
@@ -158,9 +158,3 @@ class BackgroundSource(LiveSource):
             losses, self._losses = self._losses, set()
         for cause in losses:
             self._report(f"{self.contents} from {self.address.shown} were lost because {cause}")
-
-
-def first_few(entries: Sequence[str]) -> str:
-    """A list for a warning."""
-    more = f" and {len(entries) - NAMES_SHOWN_MAX} more" if len(entries) > NAMES_SHOWN_MAX else ""
-    return f"{', '.join(entries[:NAMES_SHOWN_MAX])}{more}"

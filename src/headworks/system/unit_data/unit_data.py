@@ -44,8 +44,8 @@ from headworks.system.unit_data.pushes import Pushes
 from headworks.system.unit_data.shared_data import Writer
 from headworks.system.unit_data.shared_data_files import SharedTables
 from headworks.system.unit_data.unit_reports import Reporter
-from headworks.values import Watch, open_values
-from headworks.values.embedded import Embedded
+from headworks.values import Watch
+from headworks.values.embedded import Embedded, open_values
 
 if TYPE_CHECKING:
     from headworks.values.redis import RedisMirror

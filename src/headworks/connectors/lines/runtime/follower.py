@@ -26,6 +26,7 @@ from headworks.connectors.lines.runtime.twins import Twins
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.durations import duration, span
+from headworks.foundation.sizes import first_few
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.signals.device_values import UNSET_BEFORE_MS
 from headworks.model.signals.validity import Recovery
@@ -43,7 +44,6 @@ from headworks.stage.live_source import (
 )
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
-from headworks.stage.signals.background_source import first_few
 from headworks.streams.log.record_batch import Headers, Record
 
 FILE_HEADER = "file"

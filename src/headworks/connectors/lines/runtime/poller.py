@@ -13,13 +13,13 @@ from headworks.connectors.lines.runtime.rows import ROW_BYTES_MAX, RowReader
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.durations import duration
+from headworks.foundation.sizes import first_few
 from headworks.model.signals.device_readings import DeviceFault, SourceStatus
 from headworks.model.stage.specs import FORMAT_FIELD
 from headworks.records.typed_records import encode_exact
 from headworks.stage.live_source import Connection, LiveSource
 from headworks.stage.missed_input import PollSchedule
 from headworks.stage.route import Route
-from headworks.stage.signals.background_source import first_few
 from headworks.stage.transforms.payloads import documents
 from headworks.streams.log.record_batch import Record
 

@@ -20,7 +20,7 @@ from operator import attrgetter
 from headworks.connectors.lines.runtime.chunks import MARK_BYTES, line_start, mark_at, read_at
 from headworks.connectors.lines.runtime.ledger import NAME_BYTES, FileEntry, Ledger, Mark, Pass, State
 from headworks.connectors.lines.runtime.listing import UNKNOWN_BIRTH, LogFile, base_name, is_rotated, short_digest
-from headworks.stage.signals.background_source import first_few
+from headworks.foundation.sizes import first_few
 
 MISSING_S = 2.0  # a listing can miss a file that is being renamed or rewritten
 REWRITE_S = 60.0  # for a shortened file to get its rows back

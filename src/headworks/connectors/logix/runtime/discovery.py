@@ -17,9 +17,9 @@ from headworks.connectors.logix.runtime.driver import LogixDriver, LogixSession
 from headworks.connectors.logix.runtime.link import LogixLink
 from headworks.connectors.logix.tags import ELEMENTARY_TYPES, FLAGS_PER_WORD, SHORT_STRING, parse_point
 from headworks.errors import Refused, Unavailable
+from headworks.foundation.sizes import first_few
 from headworks.native import event_loop
 from headworks.stage.polling.line_session import os_error_text
-from headworks.stage.signals.background_source import first_few
 
 ELEMENTS_MAX = 10  # of each array
 VISITS_MAX = 100_000  # of tags, members and elements

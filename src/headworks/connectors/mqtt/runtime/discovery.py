@@ -16,9 +16,8 @@ from headworks.connector_api.discovery import Discovery, DiscoveryRequest, Found
 from headworks.connectors.mqtt.declaration import FILTER_BYTES_MAX, SPARKPLUG_ROOT, filters_in, overlap, without_share
 from headworks.connectors.mqtt.runtime.connection import MqttConnection, new_client_id
 from headworks.errors import NotFound
-from headworks.foundation.sizes import pluralize
+from headworks.foundation.sizes import first_few, pluralize
 from headworks.model.stage.specs import Address
-from headworks.stage.signals.background_source import first_few
 from headworks.stage.transforms.field_proposal import proposed_fields
 from headworks.streams.log.record_batch import Record
 

@@ -27,13 +27,13 @@ from headworks.connectors.opcua.runtime.source import OpcUaSource
 from headworks.connectors.opcua.runtime.subscription import Updates
 from headworks.connectors.opcua.runtime.variables import Variable
 from headworks.foundation.durations import duration
+from headworks.foundation.sizes import first_few
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.stage.positions import Position
 from headworks.stage.interface import Batch
 from headworks.stage.live_source import BATCH_RECORDS_MAX, Connection
 from headworks.stage.missed_input import Cause
 from headworks.stage.route import Route
-from headworks.stage.signals.background_source import first_few
 from headworks.stage.signals.device_time import SKEW_MS_MAX
 from headworks.streams.log.record_batch import Record
 

@@ -17,7 +17,7 @@ from asyncua.ua.uaerrors import UaStatusCodeError
 
 from headworks.connectors.opcua.runtime.limits import status_of
 from headworks.connectors.opcua.runtime.session import OpcUaSession, concerns_session, printable
-from headworks.stage.signals.background_source import first_few
+from headworks.foundation.sizes import first_few
 
 BROWSED_NODES_MAX = 1000  # for the table of `hw stage try`
 REFERENCES_MAX, PAGES_MAX = 100_000, 10_000  # of one node

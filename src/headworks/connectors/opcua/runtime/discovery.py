@@ -14,8 +14,8 @@ from headworks.connector_api.discovery import Discovery, DiscoveryRequest, Found
 from headworks.connectors.opcua.runtime.browsing import node_id_text, unlisted_warning, walk
 from headworks.connectors.opcua.runtime.session import OpcUaSession, concerns_session, connected
 from headworks.errors import Refused
+from headworks.foundation.sizes import first_few
 from headworks.native import event_loop
-from headworks.stage.signals.background_source import first_few
 
 NODES_PER_POINT = 4  # folders and objects count against the limit of a walk
 PATHS_PER_REQUEST = 50

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from headworks.foundation.durations import duration, duration_text
-from headworks.stage.signals.background_source import first_few
+from headworks.foundation.sizes import first_few
 
 QUEUE_SIZE = 1000  # the default of 1 drops all but the last change of each publishing interval
 ROUNDING = 1.05  # servers round intervals to the ticks of their timers

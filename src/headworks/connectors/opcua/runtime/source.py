@@ -23,6 +23,7 @@ from headworks.connectors.opcua.runtime.session import Circumstances, OpcUaSessi
 from headworks.connectors.opcua.runtime.subscription import OpcUaSubscription, Updates
 from headworks.connectors.opcua.runtime.variables import Variable, declared_variables, subtree_variables
 from headworks.foundation.durations import duration
+from headworks.foundation.sizes import first_few
 from headworks.model.records.field_types import FLOAT64, TEXT, FieldType
 from headworks.model.signals.device_readings import DeviceFault, SourceStatus
 from headworks.native import event_loop
@@ -31,7 +32,7 @@ from headworks.stage.interface import Preview
 from headworks.stage.live_source import Connection
 from headworks.stage.missed_input import Cause, PollSchedule
 from headworks.stage.route import Route
-from headworks.stage.signals.background_source import BackgroundSource, first_few
+from headworks.stage.signals.background_source import BackgroundSource
 from headworks.stage.signals.clock_offsets import OFFSET_MS_MAX, ClockOffsets
 from headworks.stage.signals.device_time import ARRIVAL_TYPES
 from headworks.stage.signals.named_values import publish_values

@@ -32,11 +32,11 @@ from headworks.connectors.mqtt.runtime.sparkplug.signals import (
     status_of,
 )
 from headworks.connectors.mqtt.runtime.sparkplug.wire import Malformed
+from headworks.foundation.sizes import first_few
 from headworks.model.signals.device_readings import DeviceFault
 from headworks.model.signals.device_values import example
 from headworks.records.event_order import RETAINED
 from headworks.stage.live_source import MALFORMED, malformed
-from headworks.stage.signals.background_source import first_few
 from headworks.stage.signals.clock_offsets import ClockOffsets
 from headworks.streams.log.record_batch import Record
 
