@@ -168,6 +168,8 @@ def test_doctor_checks_dead_letters(here: Site) -> None:
     assert output.count("Traceback") == 2 and output.count("ValueError: it is cold") >= 2
     wait_for(lambda: "was dead-lettered: ValueError: it is cold" in here.hw("why", "cook").out, "`hw why` to say it")
     wait_for(lambda: "1 record of orders could not be processed" in here.hw("status").out, "`hw status` to say it")
+    letters = here.hw("topic", "tail", "orders.dlq").good()
+    assert letters.out.endswith("  soup\n") and letters.err == "  error: ValueError: it is cold\n"
     here.hw("stop", "cook").good()
     here.hw("topic", "empty", "orders.dlq", "--yes").good()
     assert troubles(here, "dead-letters") == []

@@ -51,9 +51,8 @@ stages:
             ).good()
         wait_for(lambda: numbers(here, "sums") == [7])
         assert "{broken" in text_of(here, "topic", "tail", "raw.dlq")
-        assert "hw topic redrive raw --skip-undeliverable" in wait_for(
-            lambda: (text := text_of(here, "doctor", "dead-letters")).count("raw.dlq") and text
-        )
+        advice = wait_for(lambda: (text := text_of(here, "doctor", "dead-letters")).count("raw.dlq") and text)
+        assert "send the rejected messages again" in " ".join(advice.split()) and "--skip" not in advice
         assert "before it reached the topic" in text_of(here, "topic", "redrive", "raw.dlq")
         assert f"from mqtt://127.0.0.1:{port}/plant/#: at least once" in text_of(here, "why", "sensors")
         assert "1 record from mqtt://" in text_of(here, "stage", "try", "sensors", "-n", "1")

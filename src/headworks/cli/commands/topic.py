@@ -312,7 +312,7 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
 @click.option(
     "--skip-undeliverable",
     is_flag=True,
-    help="Discard dead letters that came from a table, or from a stage whose source has changed.",
+    help="Discard dead letters that never reached the topic, came from a table, or whose stage has changed.",
 )
 @home_option
 @click.pass_obj

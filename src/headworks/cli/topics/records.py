@@ -18,7 +18,7 @@ from headworks.cli.context import CliContext, print_lines
 from headworks.cli.text import Display, cut
 from headworks.client.responses import Topics
 from headworks.errors import NotFound, Refused
-from headworks.foundation.control_characters import escape_controls, escape_json_controls
+from headworks.foundation.control_characters import escape_controls, escape_json_controls, one_line
 from headworks.foundation.sizes import pluralize
 from headworks.model.scheduling.predicate import parse
 from headworks.operations.platform_zone import zone_of
@@ -41,7 +41,7 @@ from headworks.streams.client import dead_letters, group_offsets
 from headworks.streams.client.consumer import instance_of_run
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.client.topic_lookup import partitions_of
-from headworks.streams.log.record_batch import BATCH_BYTES_MAX, Record
+from headworks.streams.log.record_batch import BATCH_BYTES_MAX, Record, header_text
 
 NEWEST, READ_BYTES_MAX = 10, 1 << 16
 JSON_LINES_HINT = "each line becomes a record; use `jq -c '.[]'` to print one array element per line"
@@ -201,6 +201,9 @@ def print_records(
             print_lines([escape_json_controls(_json_line(name, partition, record, release).decode())])
         else:
             print_lines([line_of(partition, record, display, zone, release)])
+            reason = header_text(record, f"{dead_letters.DEAD_HEADER}reason")
+            if reason and name.endswith(dead_letters.DEAD):
+                cli.message(f"  error: {escape_controls(one_line(reason))}")
 
 
 def _json_line(topic: str, partition: int, record: Record, release: RecordRelease | None) -> bytes:

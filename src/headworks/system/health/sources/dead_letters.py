@@ -14,12 +14,10 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from headworks.connector_api.registry import connectors_of
 from headworks.errors import Error
 from headworks.foundation.file_timeouts import call_with_timeout
 from headworks.home import Layout
 from headworks.model.health.conditions import Condition, Kind
-from headworks.model.stage.specs import StageSpec
 from headworks.model.state import State
 from headworks.names import short
 from headworks.system.context import SystemContext
@@ -87,13 +85,11 @@ class DeadLetterConditions:
     def _condition(self, state: State, topic: str, count: int) -> Condition:
         units = state.spec.units.values() if state.spec is not None else ()
         stages = [unit.full_name for unit in units if unit.stage is not None and unit.stage.source == topic]
-        redrive = f"hw topic redrive {topic} (retries the records); "
-        if any(_has_live_source(unit.stage) and topic in unit.stage.target_topics for unit in units if unit.stage):
-            redrive = f"hw topic redrive {topic} --skip-undeliverable (retries those of its readers); " * bool(stages)
+        late = self._late.get(topic)
         records, name = f"{count:,} record{'' if count == 1 else 's'}", f"{topic}.dlq"
         problem = "could not be processed"
-        advice = f"hw topic tail {name} (shows the errors); {redrive}"
-        if (late := self._late.get(topic)) and late.oldest_ms:
+        advice = f"hw topic tail {name} (shows the errors); {retry_advice(topic, late)}; "
+        if late and late.oldest_ms:
             recomputes = "".join(_recompute(state, stage, at_ms) for stage, at_ms in sorted(late.oldest_ms.items()))
             advice = recomputes + (advice if late.has_others else "then ")
             problem = problem if late.has_others else "arrived after their windows had closed"
@@ -122,6 +118,11 @@ def _recompute(state: State, position_name: str, oldest_ms: int) -> str:
     return f"hw stage recompute {stage} --from {start:%Y-%m-%dT%H:%M:%SZ} (repairs the windows of the late records); "
 
 
-def _has_live_source(stage: StageSpec) -> bool:
-    """The dead letters of such a stage never were in a topic, so they cannot be redriven."""
-    return any(key == "from" and not connector.replayable for key, _, connector in connectors_of(stage))
+def retry_advice(topic: str, letters: LateLetters | None) -> str:
+    """A message that never reached the topic cannot be redriven, and `--skip-undeliverable` discards it."""
+    if letters is None or not letters.has_unstored:
+        return f"hw topic redrive {topic} (retries the records)"
+    resend = "fix the stage's `fields` or the sender, and send the rejected messages again"
+    if not letters.has_stored:
+        return f"{resend} (a redrive cannot recover them)"
+    return f"{resend}; hw topic redrive {topic} --skip-undeliverable (discards those, and retries the others)"
