@@ -159,7 +159,10 @@ def test_doctor_checks_dead_letters(here: Site) -> None:
         "def handle(order):\n    raise ValueError('it is cold')\n"
         "topics.write('orders', 'soup')\ntopics.each('orders', handle)\n"
     )
-    here.write("services: {cook: {command: [python, cook.py]}}\ntopics: {orders: {attempts: 2, backoff: 10ms}}")
+    here.write(
+        "services: {cook: {command: [python, cook.py]}}\ntopics: {orders: {attempts: 2, backoff: 10ms}}\n"
+        "alerts: {after: 1s}"
+    )
     here.hw("up", str(here.folder), "-d").good()
     (finding,) = wait_for(lambda: troubles(here, "dead-letters"), "the dead letter")
     assert "1 record of orders could not be processed" in finding
@@ -169,7 +172,10 @@ def test_doctor_checks_dead_letters(here: Site) -> None:
     wait_for(lambda: "was dead-lettered: ValueError: it is cold" in here.hw("why", "cook").out, "`hw why` to say it")
     wait_for(lambda: "1 record of orders could not be processed" in here.hw("status").out, "`hw status` to say it")
     letters = here.hw("topic", "tail", "orders.dlq").good()
-    assert letters.out.endswith("  soup\n") and letters.err == "  error: ValueError: it is cold\n"
+    assert letters.out.endswith('"soup"\n') and letters.err == "  error: ValueError: it is cold\n"
+    wait_for(lambda: "1 record of orders" in here.hw("alert", "ls", "--json").out, "the alert")
+    here.hw("topic", "produce", "orders", "1").good()
+    wait_for(lambda: "2 records of orders" in here.hw("alert", "ls", "--json").out, "the current count")
     here.hw("stop", "cook").good()
     here.hw("topic", "empty", "orders.dlq", "--yes").good()
     assert troubles(here, "dead-letters") == []

@@ -26,6 +26,7 @@ from headworks.model.alarms.alerts import Alert, AlertAcknowledged
 from headworks.model.alarms.controls import NOTE_CHARS_MAX, silences_in
 from headworks.model.alarms.rules import AlarmDetail, rule_unit, split_alarm_id
 from headworks.model.cluster.merged_response import Unreachable, with_node_suffix
+from headworks.model.health.conditions import Kind
 from headworks.model.signals.devices import split_device_id
 from headworks.model.state import State
 from headworks.names import on_node, short, short_names, split_node, unit_of
@@ -244,23 +245,30 @@ async def alert_for(context: ApiContext, name: str) -> AlertShape | None:
 
 
 def _current_shapes(context: ApiContext, stored: Iterable[Alert]) -> list[AlertShape]:
-    """Add what is not stored: the silence, the state and the current value."""
+    """Add what is not stored: the silence, the state, and the current text and value."""
     state, now = context.controller.state, context.clock.now().wall
     silences = silences_in("active", state.alert_controls, now, context.alerts.replication.node)
     by_id = {alert.problem.about: alert for alert in stored}
     shapes, targets = [shape(alert) for alert in by_id.values()], context.unit_data.stage_targets()
-    readings = _readings(context, shapes)
+    readings, texts = _readings(context, shapes), _current_texts(context)
     for index, alert in enumerate(shapes):
         is_stopped = alert.about in readings and not is_evaluating(targets, rule_unit(alert.rule))
         status = "recovering" if context.alerts.is_recovering(alert.about) else "active"
         silence = silences.find(alert.about, by_id[alert.about].problem)
         shapes[index] = replace(
             _with_episode(alert, by_id[alert.about], context.alerts.episodes.log),
+            text=texts.get(alert.about, alert.text),
             state="stale" if is_stopped or is_unknown(context.nodes, alert.about) else status,
             silence=silence_shape(silence, now) if silence else None,
             reading=readings.get(alert.about),
         )
     return shapes
+
+
+def _current_texts(context: ApiContext) -> dict[str, str]:
+    """The counts and levels in a condition's text change. The alert of a rule, device or unit keeps its cause."""
+    conditions = context.controller.conditions.all()
+    return {item.id: item.text for item in conditions if ":" in item.id and item.kind not in (Kind.RULE, Kind.DEVICE)}
 
 
 def _with_episode(shown: AlertShape, alert: Alert, log: EpisodeLog) -> AlertShape:
