@@ -419,6 +419,8 @@ def _key(field: str) -> str:
 
 def _value(field: str, value: Any) -> str:
     """Format a value as in the file. The field's name identifies durations, sizes and paths."""
+    if field.endswith("device_interval_s") and not value:
+        return _format_value(None)
     if isinstance(value, int | float) and math.isfinite(value):
         if field.endswith("_s"):  # a negative duration stands for a word, such as `changes`
             return duration_text(value) if value >= 0 else str(scalar_value(field.rpartition(".")[2], value).shown)

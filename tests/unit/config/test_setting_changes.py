@@ -130,6 +130,19 @@ def test_a_declared_rename_is_one_step(tmp_path: Path) -> None:
     assert [change["step"] for change in plan_response(result)["changes"]] == ["create", "remove"]
 
 
+def test_a_plan_shows_no_value_for_an_absent_setting(tmp_path: Path) -> None:
+    def changes(template: str, old: str, new: str) -> list[str]:
+        result = planned(tmp_path, "topics: {t: {}}\n" + template, old, new)
+        assert "0ms" not in "".join(plan_lines(result, PIPE))
+        return list(map(str, result.settings))
+
+    report = "reports: {r: {topic: t, measures: {a: {mean: c%s}}}}"
+    assert changes(report, "", "}, b: {max: c") == ["reports.r.measures.b.max: (none) → c"]
+    assert changes(report, "", ", hold: forever") == ["reports.r.measures.a.hold: (none) → forever"]
+    stage = "stages: {s: {from: 'mqtt://hub/#', to: t%s}}"
+    assert changes(stage, "", ", device_interval: changes") == ["stages.s.device_interval: (none) → changes"]
+
+
 def test_a_value_that_the_table_shortens_is_shown_in_full(tmp_path: Path) -> None:
     result = planned(tmp_path, WEB % "env: {A: %s}", "a", "b" * 50)
     assert "SETTINGS" not in plan_lines(result, PIPE)

@@ -92,7 +92,7 @@ _DERIVED = {
     "Probe": ("kind",),
     "DashboardSpec": ("name",),
     "ReportSpec": ("name",),
-    "MeasureSpec": ("name", "kind"),
+    "MeasureSpec": ("name", "kind", "follows_signal"),
     "VolumeSpec": ("name",),
     "TopicSpec": ("name", "origin"),
 }
@@ -142,6 +142,8 @@ def _struct_values(prefix: str, spec: Any, fields: Collection[str] | None = None
             if spec.table or spec.bars:
                 continue
             key = "trend.field" if spec.trend else "value"
+        elif (struct, field) == ("MeasureSpec", "hold_s") and (spec.follows_signal or spec.is_derived):
+            continue
         value = getattr(spec, field)
         if key and default is None and isinstance(value, Struct):
             yield join_key(prefix, key), Value(SECTION, "enabled")
@@ -226,6 +228,7 @@ _FORMATS: dict[str, Any] = {
     "Watch.files": lambda files: [directory + pattern for directory, pattern in files],
     "Calendar.weekdays": weekdays_text,
     "MeasureSpec.hold_s": lambda hold_s: hold_s or math.inf,
+    "StageSpec.device_interval_s": lambda interval_s: interval_s or None,
     "ReportSpec.day_starts_minute": lambda minute: times_text((60 * minute,))[0],
     "Cron.blackouts": lambda blackouts: list(map(str, blackouts)),
     "Every.pause": lambda pause: "end" if pause else "clock",
