@@ -160,6 +160,8 @@ def test_explain_finds_fields_by_their_path() -> None:
     text = explain("services.*.restart.policy")
     assert "When a service is restarted after it exits" in text and "on-abnormal" in text
     assert explain("restart.policy").splitlines()[1:] == text.splitlines()[1:]
+    assert explain("services.restart.policy").splitlines()[1:] == text.splitlines()[1:]
+    assert explain("stages.device_interval").splitlines()[1:] == explain("stages.a.device_interval").splitlines()[1:]
     assert "default: 10s" in explain("tasks.report.stop.grace")
     assert "second" in explain("cron") and "skip" in explain("overlap"), "fields of a trigger"
     assert "`fail` stops restarting" in explain("classes.steady.restart")

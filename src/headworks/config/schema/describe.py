@@ -139,12 +139,14 @@ def json_schema(file: str = "platform") -> dict[str, Any]:
 def explain(path: str = "") -> str:
     """Document a key: its meaning, type and nested keys. The path is as in the file: `services.web.restart.policy`.
 
-    Names of units, classes and variables may be `*`. The path may also start inside a unit (`restart.policy`) or a
-    trigger (`cron`).
+    Names of units, classes and variables may be `*` or omitted. The path may also start inside a unit
+    (`restart.policy`) or a trigger (`cron`).
     """
     keys = [key for key in path.strip(".").split(".") if key]
     for start in _STARTS:
         target = _walk(start, keys)
+        if target is None or target[1] is None:
+            target = _walk_without_name(start, keys) or target
         if target is not None:
             return _explain_field(".".join(keys) or "platform.yaml", *target)
     raise NotFound(f"cannot explain `{path}`: unknown key", hint=_unknown_key_hint(keys))
@@ -246,6 +248,16 @@ def _walk(start: type[Section], keys: list[str]) -> tuple[Any, FieldInfo | None]
         if annotation is None:
             return None
     return annotation, field
+
+
+def _walk_without_name(start: type[Section], keys: list[str]) -> tuple[Any, FieldInfo | None] | None:
+    """Resolve a path that omits the name in a map, such as `stages.device_interval`."""
+    for index in range(1, len(keys)):
+        parent = _walk(start, keys[:index])
+        target = _walk(start, [*keys[:index], "*", *keys[index:]]) if parent and _is_map(parent[0]) else None
+        if target is not None and target[1] is not None:
+            return target
+    return None
 
 
 def _shape_in(annotation: Any) -> type[Section] | None:
