@@ -269,8 +269,8 @@ def check_platform(home: Path, platform: str, *, move: bool = False) -> None:
         hint = "that home is a cluster node; unset HEADWORKS_HOME or omit --home to use a separate home directory"
     else:
         hint = (
-            f"unset HEADWORKS_HOME or omit --home to use a separate home directory; to rename {current}, remove "
-            f"{home}/{Layout.PLATFORM_NAME} first"
+            "unset HEADWORKS_HOME or omit --home to use a separate home directory, or set it to another directory; "
+            f"to rename {current}, remove {home}/{Layout.PLATFORM_NAME} first"
         )
     raise SelectionError(
         f"cannot apply the platform {platform} to {home}: this is the home of the platform {current}",

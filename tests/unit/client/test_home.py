@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from headworks.cli.commands.configuration import layers
 from headworks.client.find_home import (
     check_platform,
     command,
@@ -18,7 +19,7 @@ from headworks.client.find_home import (
     not_running,
     platform_name,
 )
-from headworks.errors import Refused
+from headworks.errors import NotFound, Refused
 from headworks.host.processes import pid_file_content
 
 PLATFORM = "version: 1\nplatform: {}\n"
@@ -240,3 +241,18 @@ def test_suggested_commands_select_the_platform_from_the_current_directory(
 def test_the_platform_name_is_read_from_the_file(tmp_path: Path) -> None:
     assert platform_name(site(tmp_path) / "platform.yaml") == "web"
     assert platform_name(tmp_path / "nowhere.yaml") is None
+
+
+def test_a_missing_file_error_names_the_file_of_the_running_platform(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    env = make(tmp_path, "web", running="web")
+    monkeypatch.setenv("HOME", env["HOME"])
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(NotFound) as unapplied:
+        layers(None, ())
+    assert unapplied.value.hint == "specify a file or directory"
+    applied(env, "web", site(tmp_path / "plant"))
+    with pytest.raises(NotFound) as error:
+        layers(None, ())
+    assert error.value.hint == "specify a file or directory; the running platform uses plant/platform.yaml"

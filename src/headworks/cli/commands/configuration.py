@@ -10,6 +10,7 @@ import json
 import os
 import shlex
 import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -32,10 +33,10 @@ from headworks.cli.text import Display, columns, wrap_line
 from headworks.client import Answer, Client, find_home
 from headworks.client.change_origin import note_revision
 from headworks.client.responses import Config
-from headworks.config.reading.applied_from import as_typed
+from headworks.config.reading.applied_from import applied_from, as_typed, shortest_path
 from headworks.config.reading.locate import file_of
 from headworks.config.reading.platform_name import name_of_platform
-from headworks.errors import Conflict, NotFound, Refused
+from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
@@ -80,10 +81,20 @@ def layers(path: str | None, extra: tuple[str, ...]) -> list[str]:
             f"cannot apply the overlay {extra[0]}: no platform.yaml in this directory or its parents", hint=hint
         )
     if base is None:
-        raise NotFound(
-            "cannot find a platform.yaml in this directory or its parents", hint="specify a file or directory"
-        )
+        raise NotFound("cannot find a platform.yaml in this directory or its parents", hint=_missing_file_hint())
     return [str(base), *(file for file in extra if not base.samefile(file_of(file)))]
+
+
+def _missing_file_hint() -> str:
+    """Name the files of the platform that other commands, such as `hw status`, would select."""
+    hint, context = "specify a file or directory", click.get_current_context(silent=True)
+    cli = context.find_object(CliContext) if context else None
+    with suppress(Error, OSError):
+        home = find_home.find_home(cli.home_given if cli else None)
+        if (applied := applied_from(home)).is_there:
+            files = " -f ".join(shlex.quote(shortest_path(layer)) for layer in applied.layers)
+            return f"{hint}; the {'running' if find_home.is_running(home) else 'stopped'} platform uses {files}"
+    return hint
 
 
 def read(cli: CliContext, path: str | None, extra: tuple[str, ...], *, applying: bool = False) -> Loaded:

@@ -40,7 +40,7 @@ CELL_CHARS_MAX = 60
 SCHEMA = "platform.schema.json"
 FIRST = f"""\
 # yaml-language-server: $schema={SCHEMA}
-# After editing this file, preview the changes with `hw plan` and apply them with `hw apply`.
+# After an edit, run `hw plan` in this directory to preview the changes, and `hw apply` to apply them.
 # `hw explain services` describes the keys.
 
 version: 2                  # file format version

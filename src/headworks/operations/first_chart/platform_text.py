@@ -29,7 +29,7 @@ _SQL_KEYWORDS = (  # that a device might use as a name
 _HEAD = """\
 # yaml-language-server: $schema=platform.schema.json
 # Start this platform with `hw up`, which prints the link to its dashboard.
-# After editing this file, check a stage with `hw stage try STAGE --edited`, and apply the changes with `hw apply`.
+# After an edit, run `hw apply` in this directory. `hw stage try STAGE --edited` checks a stage first.
 # `hw explain stages` describes the keys.
 
 version: 2                  # file format version
