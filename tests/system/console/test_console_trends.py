@@ -157,6 +157,7 @@ def test_a_viewer_navigates_by_touch_and_keyboard_on_a_phone(plant: Site, browse
     page, figure = tab.page, tab.page.get_by_role("figure")
     tab.open(f"trends?{SIGNALS}&from={FAILED_AT}&until={FAILED_AT + 2 * HOUR_S}")
     expect(figure.get_by_role("img", name="States of oven-3.mode")).to_be_in_viewport(ratio=1)
+    expect(figure.locator(".state-key").first).to_be_visible()
     assert (box := figure.bounding_box()) and box["height"] > 0.6 * 740
     expect(page.get_by_role("button", name=re.compile("^(Add note|Save|Edit|Delete)$"))).to_have_count(0)
     page.touchscreen.tap(*position(page, STOPPED_AT + 600))

@@ -9,7 +9,7 @@ import zipfile
 from xml.etree import ElementTree
 
 from headworks.foundation.redact import Redactor
-from headworks.historian.reports.display import TextTable
+from headworks.historian.reports.display import TextTable, percent_text
 from headworks.historian.reports.documents import file_content
 from headworks.historian.reports.mailing import letter_of
 from headworks.historian.reports.running import finished
@@ -25,6 +25,10 @@ SHEET = "{http://schemas.openxmlformats.org/spreadsheetml/2006/main}"
 
 def summarized(history, *measures, start_ms=MARCH, end_ms=APRIL, now_ms=None, **settings):
     return computed(history, report_of(*measures, **settings), start_ms, end_ms, now_ms=now_ms, with_overviews=True)
+
+
+def test_only_no_coverage_is_shown_as_zero():
+    assert list(map(percent_text, (0, 0.0004, 0.001, 0.9999, 1))) == ["0 %", "<0.1 %", "0.1 %", "99.9 %", "100 %"]
 
 
 def texts(section):

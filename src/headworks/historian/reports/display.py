@@ -30,7 +30,8 @@ def readable_heading(column: Column) -> str:
 
 def percent_text(share: float) -> str:
     """Rounded down, so that an incomplete value never has 100 %."""
-    return f"{math.floor(round(share * 1000, 6)) / 10:g} %"
+    tenths = math.floor(round(share * 1000, 6))
+    return "<0.1 %" if share > 0 and not tenths else f"{tenths / 10:g} %"
 
 
 def decimals_of(table: Table, index: int) -> int:

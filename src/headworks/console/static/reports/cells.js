@@ -27,7 +27,10 @@ export const isDoubtful = (column, row) => isIncomplete(column, row) || Boolean(
  * Rounds down, so that an incomplete value never has 100 %.
  * @param {number} share
  */
-export const percent = (share) => `${Math.min(Math.floor(share * 1000 + 1e-6), share < 1 ? 999 : Infinity) / 10} %`;
+export function percent(share) {
+  const tenths = Math.min(Math.floor(share * 1000 + 1e-6), share < 1 ? 999 : Infinity);
+  return share > 0 && tenths === 0 ? "<0.1 %" : `${tenths / 10} %`;
+}
 
 /**
  * @param {number} value

@@ -22,6 +22,7 @@ const READOUT_ROWS_MAX = 22; // per column
 const MARGIN_PX = 8;
 const BANDS_MAX = 6; // with more, their names move into them
 const LISTED_LIMITS = 3; // of one rule in a legend
+const LISTED_STATES = 6; // with more, only the cursor names them
 
 /**
  * @typedef {import("./calendar.js").Range} Range
@@ -53,6 +54,20 @@ function limitKeys(traces) {
     const text = texts.length > LISTED_LIMITS ? `${texts[0]} to ${texts.at(-1)}` : texts.join(", ");
     const age = own.some(({ isCurrent }) => isCurrent) ? " (current limit)" : "";
     return h("span", {}, h("i", { class: "swatch limit" }), `${label}: ${text}${age}`);
+  });
+}
+
+/**
+ * A narrow band has no room for the name of its state.
+ * @param {Trace} trace
+ * @param {Map<string, number>} colours
+ */
+function stateKeys({ bands, isHidden }, colours) {
+  const states = [...new Set(bands.map(([, , state]) => state))].filter((state) => typeof state === "string");
+  if (isHidden || states.length > LISTED_STATES) return [];
+  return states.sort().map((state) => {
+    const style = { color: `var(--series-${colours.get(state)})` };
+    return h("span", { class: "state-key" }, h("i", { class: "swatch band", style }), state);
   });
 }
 
@@ -142,7 +157,7 @@ export class SignalChart {
    * @param {Lane} lane
    * @param {boolean} isFirst
    */
-  legend({ traces, axes }, isFirst) {
+  legend({ traces, axes, isBand }, isFirst) {
     const { ontoggle } = this.handlers;
     const hasOneUnit = traces.every(({ unit }) => unit === traces[0].unit);
     const entries = traces.map((trace) => {
@@ -161,7 +176,8 @@ export class SignalChart {
     const counters = traces.filter((trace) => !trace.isHidden && earlierLine(trace, this.range) !== trace.earlier);
     const names = counters.length < traces.length ? ` of ${counters.map(({ label }) => label).join(", ")}` : "";
     const alignment = counters.length > 0 && h("em", {}, `previous ${overlay}${names} moved to the same start`);
-    return h("div", { class: "legend" }, unit, entries, limitKeys(traces), earlier, alignment, presumption);
+    const keys = [...(isBand ? stateKeys(traces[0], this.states) : []), ...limitKeys(traces)];
+    return h("div", { class: "legend" }, unit, entries, keys, earlier, alignment, presumption);
   }
 
   /**

@@ -19,7 +19,7 @@ const MEAN_DIGITS = 4;
  * Never rounds an incomplete range to 100 %.
  * @param {number} share
  */
-const percent = (share) => `${Math.floor(1000 * share + 1e-6) / 10} %`;
+const percent = (share) => (share > 0 && share < 0.001 ? "<0.1 %" : `${Math.floor(1000 * share + 1e-6) / 10} %`);
 
 /**
  * @param {Stats | null | undefined} stats
