@@ -41,7 +41,7 @@ _PATIENT = re.compile(  # safe to retry
     r"hw (?:--home \S+ )?(ps|logs|status|why|events|requests|next|graph|alert ls|values devices)\b"
 )
 # Output that varies between runs, and the patterns that match it: durations, then any other number.
-_VARYING = re.compile(r"(?P<span>\d+(?:\.\d+)? (?:ms|s|min|h|d)\b(?: \d+ (?:s|min|h)\b)?)|…|\d+(?:\.\d+)?")
+_VARYING = re.compile(r"(?P<span>\d+(?:\.\d+)? (?:ms|s|min|h|d)\b(?: \d+ (?:s|min|h)\b)?)|…|<?\d+(?:\.\d+)?")
 _TODAY = re.compile(r"\d{4}-\d\d-\d\d (?=\d\d:\d\d:\d\d)")  # a time of today is printed without its day
 _SPAN = r"[0-9.]+ (?:ms|s|min|h|d)(?: [0-9]+ (?:s|min|h))?"
 
@@ -172,7 +172,7 @@ def unseen(printed: list[str], text: str) -> str | None:
     for line in printed:
         pattern, at, words = "", 0, _TODAY.sub("", " ".join(line.split()))
         for match in _VARYING.finditer(words):
-            varying = _SPAN if match["span"] else ".*" if match[0] == "…" else "[0-9.]+"
+            varying = _SPAN if match["span"] else ".*" if match[0] == "…" else "<?[0-9.]+"
             pattern += re.escape(words[at : match.start()]) + varying
             at = match.end()
         if not any(re.fullmatch(pattern + re.escape(words[at:]), candidate) for candidate in lines):

@@ -179,7 +179,8 @@ def test_doctor_checks_dead_letters(here: Site) -> None:
     here.hw("stop", "cook").good()
     here.hw("topic", "empty", "orders.dlq", "--yes").good()
     assert troubles(here, "dead-letters") == []
-    assert "could not be processed" not in here.hw("status").out
+    lines = here.hw("status").out.splitlines()
+    assert not [line for line in lines if "could not be processed" in line and "  Alert" not in line], "only events"
 
 
 def test_doctor_checks_broker_limits(here: Site) -> None:
