@@ -8,6 +8,8 @@ from random import Random
 
 import pytest
 
+from headworks.core.alarms.alerts import event_data
+from headworks.foundation.durations import span
 from headworks.model.alarms.alerts import AlertAcknowledged
 from headworks.model.alarms.controls import AlertControlsChanged, Silence
 from headworks.streams.log.record_batch import Record
@@ -187,6 +189,12 @@ def check_pump(night: Night, pump: Pump, version: int) -> None:
             assert not episode.silenced
             assert episode.taken_by == expected.taken_by or (version == 1 and episode.taken_by), episode
             assert version == 1 or any(item.kind != "recovery" for item in episode.notified), episode
+    for episodes in filter(None, (violations, failures)):
+        recoveries = [item for _, item in night.plant.delivered if item.id == episodes[0].about]
+        for notice in (item for item in recoveries if item.kind == "AlertSolved"):
+            data = event_data(notice.alert)
+            assert data["until"] in [episode.resolved_at for episode in episodes], notice
+            assert notice.text.endswith(f"(alert lasted {span(data['until'] - data['since'])})")
     assert all(episode.labels == {"line": str(pump.line)} for episode in violations)
     if pump.line and version == 2:
         listed = {alarm.about: alarm.occurrences for alarm in ended_alarms(log, (), of_all_nodes=True)}

@@ -111,10 +111,10 @@ class SystemProcess:
             return rule_resolution(state, self.targets, id, text)
         return device_resolution(self.devices, state, id, text)
 
-    def _enqueue(self, alerts: Any, resolution: Any, doubtful: set[str], _: object) -> None:
+    def _enqueue(self, alerts: Any, resolution: Any, doubtful: set[str], _: object, ended_at: Any) -> None:
         plant, settings = self._plant, self._plant.spec.alerts
         waiting = withheld(alerts, settings, settings.to[0], plant.time) | dict.fromkeys(doubtful, inf)
-        notifications.enqueue(plant.outbox, alerts, resolution, plant.time, waiting)
+        notifications.enqueue(plant.outbox, alerts, resolution, plant.time, waiting, ended_at=ended_at)
 
     async def work(self) -> None:
         """Check until nothing changes, and deliver what is queued."""

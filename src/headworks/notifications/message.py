@@ -62,7 +62,7 @@ class Item(msgspec.Struct, frozen=True):
     link: str | msgspec.UnsetType = msgspec.UNSET  # to the console
     keys: list[str] | msgspec.UnsetType = msgspec.UNSET  # all new devices of a digest
     labels: dict[str, str] | msgspec.UnsetType = msgspec.UNSET  # of the device
-    since: float | msgspec.UnsetType = msgspec.UNSET  # the start and end of an alarm that is reported late
+    since: float | msgspec.UnsetType = msgspec.UNSET  # the start and end of a problem that has ended
     until: float | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -138,15 +138,15 @@ def _summarize_events(records: Sequence[Record], home: str) -> Item:
         ]
     if kind in OPEN_ALERTS and not advice.get("by"):
         commands.append(f"hw alert ack {shlex.quote(short(subject))}{more}")
-    is_late = kind in ALERTS and "since" in advice and "until" in advice
+    has_ended = kind in ALERTS and "since" in advice and "until" in advice
     return Item(
         title=title_of(event),
         unit=subject,
         run=run,
         kind=kind,
         at=float(event.get("at") or newest.get("time") or 0.0),
-        since=advice["since"] if is_late else msgspec.UNSET,
-        until=advice["until"] if is_late else msgspec.UNSET,
+        since=advice["since"] if has_ended else msgspec.UNSET,
+        until=advice["until"] if has_ended else msgspec.UNSET,
         code=data.get("code"),
         signal=data.get("signal"),
         count=len(runs) or len(records),
@@ -227,6 +227,8 @@ def details(item: Item) -> str:
     facts += [f"run {short(item.run)}"] if item.run else []
     facts += [f"{item.count} times"] if item.count > 1 and item.unit else []
     lines = [", ".join(facts)] if facts else []
+    if item.kind == "AlertSolved" and item.since and item.until:
+        lines.append(f"from {_format_time(item.since)} to {_format_time(item.until)}")
     lines += [f"| {line}" for line in item.output] + ([item.fix] if item.fix else [])
     return "\n".join(f"  {line}" for line in [*lines, *item.commands])
 

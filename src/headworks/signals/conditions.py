@@ -184,7 +184,10 @@ def _devices(table: DeviceTable, name: str, alerts: Mapping[str, Alert]) -> tupl
         return f"is stale: {reason}", "check the device, or retire it if it was removed"
 
     def invalid(_: str) -> tuple[str, str]:
-        return "has bad readings: its latest message is invalid", "check the sensor, or whether the device is offline (last will)"
+        return (
+            "has bad readings: its latest message is invalid",
+            "check the sensor, or whether the device is offline (last will)",
+        )
 
     faults = stage.status.faults if stage.status.is_list else {}
     reported_faults = {key for key, fault in faults.items() if fault.is_confirmed and not fault.gateway}

@@ -112,6 +112,7 @@ def _notifications(platform: Platform) -> Iterator[tuple[str, Any]]:
         for item in post.body["items"]:
             if item["unit"].startswith("rule:"):
                 _, rule, key = item["unit"].split(":")
-                text = json.dumps(item).replace(str(platform.site.root), "ROOT")
+                timeless = {name: value for name, value in item.items() if name not in ("since", "until")}
+                text = json.dumps(timeless).replace(str(platform.site.root), "ROOT")
                 text = _DURATION.sub("DURATION", _CURRENT_TIME.sub("TIME", text))
                 yield f"notifications {rule} {key}", json.loads(text) | {"at": type(item["at"]).__name__}

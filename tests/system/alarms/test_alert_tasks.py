@@ -79,6 +79,8 @@ def test_one_cause_sends_one_alert_and_a_planned_restart_sends_none() -> None:
         (platform.home / "up").touch()
         wait_for(lambda: server.posts[-1].body["items"][0]["kind"] == "AlertSolved", "the end of the alert")
         assert "db is running again (alert lasted" in server.posts[-1].body["subject"]
+        (recovery,) = server.posts[-1].body["items"]
+        assert recovery["since"] == alert["since_at"] < recovery["until"] < recovery["at"] - 0.5, "without `after`"
         assert {unit_spec["unit"] for post in server.posts for unit_spec in post.body["items"]} == {"main/db"}
         assert platform.get("/v1/alerts")["alerts"] == []
 

@@ -264,11 +264,12 @@ def record_changes(draft: Draft, event: AlertsSeen, now: Now) -> None:
     summaries = members_by_summary(draft.alerts)
     for subject, stored in solved.items():
         if subject not in summaries:  # otherwise the summary with this ID continues it
-            _record(draft, "AlertSolved", stored, now, resolved_text(stored, event.solved[subject], now.wall))
-    _record_summaries(draft, previous, now)
+            ended = stored.ended(event.ended_at.get(subject))
+            _record(draft, "AlertSolved", ended, now, resolved_text(ended, event.solved[subject], now.wall))
+    _record_summaries(draft, previous, event.ended_at, now)
 
 
-def _record_summaries(draft: Draft, previous: Mapping[str, Alert], now: Now) -> None:
+def _record_summaries(draft: Draft, previous: Mapping[str, Alert], ended_at: Mapping[str, float], now: Now) -> None:
     """A stage with a further warning has a stored alert with the summary's ID, whose events take precedence."""
     before, after = members_by_summary(previous), members_by_summary(draft.alerts)
     for id in sorted(before.keys() | after.keys()):
@@ -283,6 +284,7 @@ def _record_summaries(draft: Draft, previous: Mapping[str, Alert], now: Now) -> 
             continue
         if old is not None and new is None:
             reason = f"{split_device_id(before[id][0].problem.about)[0]} no longer warns"
+            old = old.ended(max(ended_at.get(member.problem.about, now.wall) for member in before[id]))
             _record(draft, "AlertSolved", old, now, resolved_text(old, reason, now.wall), summary=True)
         elif new is not None and (old is None or (old.is_quiet and not new.is_quiet)):
             _record(draft, "AlertRaised", new, now, raised_text(new.problem), summary=True)

@@ -103,6 +103,14 @@ class EpisodeRecording:
             self._reported.clear()
             self.match_deliveries(now)
 
+    def end_of(self, alert: Alert) -> float | None:
+        """When the problem of a recovering or resolved alert ended, as the history reports it."""
+        observed_at = self._ended_at.get(alert.problem.about)
+        if observed_at is not None and not alert.problem.occurrence:
+            return observed_at
+        episodes = self._announced_by(alert)
+        return (episodes[0].resolved_at if episodes else None) or observed_at
+
     def end_orphans(self, nodes: Container[str], now: float) -> None:
         """End the episodes of nodes that are no longer among the other `nodes` of the cluster."""
         for episode in [self.log.episodes[id] for id in sorted(self.log.open)]:

@@ -76,6 +76,8 @@ def enqueue(
     resolution: Callable[[Alert], str],
     now: float,
     withheld: Container[str] = (),
+    *,
+    ended_at: Callable[[Alert], float | None] = lambda _: None,
 ) -> bool:
     """Queue a notice for each change of the open alerts, and return whether the outbox has changed.
 
@@ -94,8 +96,9 @@ def enqueue(
             current_id = alert.problem.about
             if reason := f"replaced by {current_id}" if current_id in alerts else resolution(alert):
                 del outbox.announced[id]
-                known_as = replace(alert, problem=replace(alert.problem, about=id))
-                notices.append(Notice("AlertSolved", known_as, resolved_text(alert, reason, now), now))
+                ended = alert if current_id in alerts else alert.ended(ended_at(alert))
+                known_as = replace(ended, problem=replace(ended.problem, about=id))
+                notices.append(Notice("AlertSolved", known_as, resolved_text(ended, reason, now), now))
     for id, alert in alerts.items():
         if id in successors or (alert.taken_by and alert.formerly in successors):
             continue

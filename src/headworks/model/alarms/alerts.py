@@ -46,7 +46,7 @@ class Problem(msgspec.Struct, frozen=True):
     devices: DeviceGroup | None = None  # behind a failed gateway, broker or stage
     occurrence: Occurrence | None = None
     items: tuple[int, ...] = ()  # see `Condition.items`
-    period: tuple[float, float] | None = None  # see `Condition.period`
+    period: tuple[float, float] | None = None  # see `Condition.period` and `Alert.ended`
     has_summary: bool = False  # see `Condition.has_summary`
     basis: str = ""  # of an alarm: see `RuleSpec.basis`
     blinds: tuple[tuple[str, str], ...] = ()  # the name and the severity of each rule that it keeps from working
@@ -119,6 +119,12 @@ class Alert(msgspec.Struct, frozen=True):
         """The alert after the message about a further violation."""
         return replace(self, told_at=at, is_untold=False, is_recurrence=True)
 
+    def ended(self, at: float | None) -> Alert:
+        """A resolved alert with its period, if the end of its problem is known."""
+        if at is None or self.problem.period:
+            return self
+        return replace(self, problem=replace(self.problem, period=(self.since_at, max(at, self.since_at))))
+
     def changed(self, change: AlertChange, at: float) -> Alert:
         """The alert after a change. At the end of a silence it needs a new acknowledgement."""
         is_quiet = self.is_quiet and (change.is_silenced or bool(change.problem.group))
@@ -136,6 +142,7 @@ class AlertsSeen(msgspec.Struct, frozen=True):
     changed: tuple[AlertChange, ...] = ()
     recurred: tuple[Problem, ...] = ()
     retold: tuple[str, ...] = ()
+    ended_at: dict[str, float] = {}  # of the problems of `solved`, which is earlier by `alerts.after`
 
 
 class AlertAcknowledged(msgspec.Struct, frozen=True):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from math import inf
 
@@ -29,7 +29,7 @@ from headworks.model.alarms.rules import AlarmDetail, Violation, alarm_id, rule_
 from headworks.model.cluster.fleet import OMITTED_CONDITIONS
 from headworks.model.health.conditions import Condition
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY
-from headworks.model.state import State
+from headworks.model.state import Now, State
 from headworks.names import split_node
 from headworks.signals.conditions import silence_predecessors, with_only_device
 from headworks.system.alarms.episode_replication import EpisodeReplication
@@ -185,8 +185,7 @@ class AlertWatch:
         expired = silences_in("expired", controls, now.wall, node)
         replaced = predecessors(state) | silence_predecessors(self._unit_data.devices, alerts)
         findings = Findings(problems.values(), resolved, active, expired, replaced)
-        if (seen := judge(alerts, findings, self._memory, settings, now)) is not None:
-            self._report(replace(seen, at=now.wall), alerts)
+        ended_at = self._judge(alerts, findings, now)
         alerts = self._observed_alerts()
         self._release_rules(state)
         uptime_s = now.steady - self._started.steady
@@ -194,7 +193,7 @@ class AlertWatch:
         doubtful = restored | held_back(alerts, resolved, now.wall)
         delays = (
             self._notifier.update(
-                alerts, lambda alert: resolution(alert.problem.about, alert), doubtful, standby.unavailable
+                alerts, lambda alert: resolution(alert.problem.about, alert), doubtful, standby.unavailable, ended_at
             ),
             CONFIRMATION_S - uptime_s if restored else None,
             takeover_s,
@@ -203,6 +202,14 @@ class AlertWatch:
             self._survey.next_update_s(),
         )
         return min((delay_s for delay_s in delays if delay_s is not None), default=None)
+
+    def _judge(self, alerts: dict[str, Alert], findings: Findings, now: Now) -> Callable[[Alert], float | None]:
+        """Report the decisions, and return a lookup of the time at which the problem of a resolved alert ended."""
+        end_of, ends = self.episodes.recording.end_of, dict[str, float]()
+        if (seen := judge(alerts, findings, self._memory, self._notifier.cluster.settings, now)) is not None:
+            ends = {id: min(end_of(alerts[id]) or now.wall, now.wall) for id in seen.solved}
+            self._report(replace(seen, at=now.wall, ended_at=ends), alerts)
+        return lambda alert: ends.get(alert.problem.about) or end_of(alert)
 
     def _problems(self, state: State, conditions: dict[str, Condition]) -> dict[str, Problem]:
         secondary = consequences(state, conditions.values())

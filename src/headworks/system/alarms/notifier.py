@@ -125,8 +125,9 @@ class Notifier:
         resolution: Callable[[Alert], str],
         doubtful: Iterable[str],
         unavailable: Container[str],
+        ended_at: Callable[[Alert], float | None],
     ) -> float | None:
-        """Queue the notices for the open alerts. `resolution` explains why an alert is no longer among them.
+        """Queue the notices for the open alerts. `resolution` and `ended_at` describe one that is no longer open.
 
         `doubtful` alerts may have ended, and are held back. The alerts of `unavailable` servers escalate from here.
         Returns the delay after which it must be called again, as for an escalation.
@@ -140,6 +141,9 @@ class Notifier:
         def local_resolution(alert: Alert) -> str:
             return resolution(notifications.as_local(alert, node) if node else alert)
 
+        def local_end(alert: Alert) -> float | None:
+            return ended_at(notifications.as_local(alert, node) if node else alert)
+
         for id, destination in self._destinations.items():
             own_alerts = {
                 subject: alert
@@ -151,7 +155,8 @@ class Notifier:
                 own_alerts = {alert.problem.about: alert for alert in reported}
             waiting = withheld(own_alerts, self._settings, destination.url, time.time()) | held
             delays += waiting.values()
-            if notifications.enqueue(destination.outbox, own_alerts, local_resolution, time.time(), waiting):
+            outbox = destination.outbox
+            if notifications.enqueue(outbox, own_alerts, local_resolution, time.time(), waiting, ended_at=local_end):
                 self._unsaved.set()
                 destination.wake.set()
         return min((delay_s for delay_s in delays if 0 < delay_s < inf), default=None)
