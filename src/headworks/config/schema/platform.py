@@ -233,9 +233,9 @@ class Platform(ConfigFile):
     )
     commit_interval: Annotated[Duration | None, Added("0.3.0")] = Field(
         default=None,
-        description="Time between the commits of stages that read MQTT, Modbus or OPC UA or poll a URL, unless their "
-        "target has `every`. Use `10s` on flash storage. Above `1s`, their records are also stored compressed. Does "
-        "not apply to deployed apps. Default: `1s`.",
+        description="Time between the commits of stages that read devices or poll a URL, except webhooks, unless "
+        "their target has `every`. Use `10s` on flash storage. Above `1s`, their records are also stored compressed. "
+        "Does not apply to deployed apps. Default: `1s`.",
     )
     disk_limit: Size | None = Field(
         default=None,
