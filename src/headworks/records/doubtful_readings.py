@@ -56,8 +56,10 @@ def with_doubt_of(source: Record, result: Record, *, is_void: bool = False, has_
     quality: Quality = "bad" if is_void or inherited_quality(source.headers) == "bad" else quality_of_values(given)
     added: dict[str, str] = {QUALITY_HEADER: quality} if quality != "good" else {}
     has_invalid = has_marker or declared_quality(given) == "bad" or INVALID_HEADER in dict(source.headers)
-    if has_invalid and quality != "bad" and (nulls := [name for name, value in fields.items() if value is None]):
-        added[INVALID_HEADER] = invalid_header(nulls)
+    if has_invalid and quality != "bad":
+        unsent = given.keys() - (decode_fields(without_missing(source).value) or {}).keys()
+        if nulls := [name for name, value in fields.items() if value is None and name not in unsent]:
+            added[INVALID_HEADER] = invalid_header(nulls)
     kept = tuple(header for header in result.headers if header[0] not in added)
     return result._replace(headers=(*kept, *((name, text.encode()) for name, text in added.items())))
 

@@ -6,7 +6,7 @@ The spellings of bad quality and the outage markers are in `model/signals/validi
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
@@ -92,6 +92,19 @@ def quality_of(value: bytes, numeric: Container[str] = (), labels: Container[str
     if len(invalid) == len(readings) or any(item is not None for item in failed):
         return "bad"
     return "bad" if failed and all(item is None or is_word(item) for item in readings.values()) else declared
+
+
+def failed_fields(values: Sequence[bytes], numeric: Container[str], labels: Container[str] = ()) -> list[str]:
+    """The numeric fields that a bad record has invalidated, and no later one has replaced. `values` are oldest first.
+
+    After `{"celsius": "ERR"}` and `{"door": "open"}`, that is still `celsius`.
+    """
+    failed = dict[str, bool]()
+    for value in values:
+        is_bad = quality_of(value, numeric, labels) == "bad"
+        for name, item in islice(_flattened(_parsed(value)[0]), READINGS_MAX):
+            failed[name] = is_bad and name in numeric and _is_invalid(item, is_numeric=True)
+    return [name for name, has_failed in failed.items() if has_failed]
 
 
 def readings_of(record: LatestRecord, header: DeviceUpdate, numeric: Container[str] = ()) -> Iterator[DeviceReading]:

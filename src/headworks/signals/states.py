@@ -22,6 +22,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from headworks.foundation.durations import span
+from headworks.foundation.sizes import first_few
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.label_selectors import fits_labels
 from headworks.model.signals.device_readings import (
@@ -50,7 +51,7 @@ from headworks.signals.intervals import (
     with_proven_interval,
 )
 from headworks.signals.labels import TopicLabels, field_labels
-from headworks.signals.readings import READINGS_MAX, SHAPES_MAX, is_discrete, numeric_fields, quality_of
+from headworks.signals.readings import READINGS_MAX, SHAPES_MAX, failed_fields, is_discrete, numeric_fields, quality_of
 from headworks.signals.rechecks import Bookmark, Due, LearnedIntervals, PeerIntervals, Rechecks
 
 SILENT_TOGETHER_MIN = 3  # devices whose silence is blamed on a common cause, such as a frozen broker
@@ -233,8 +234,18 @@ class StageDevices:
         self.find_overdue()
 
     def quality(self, record: LatestRecord) -> Quality:
-        """The quality of one of the stage's records."""
+        """The quality of a device as of its newest record. A change of one field does not repair another."""
+        if (
+            self.settings.interval_s < 0
+            and len(self.latest.by_key.get(record.key, ())) > 1
+            and self._failed(record.key)
+        ):
+            return "bad"
         return quality_of(record.value, self.numeric.get(record.key, ()), self.settings.labels.fields)
+
+    def _failed(self, key: str) -> list[str]:
+        values = [record.value for record in self.records(key) if not record.is_retained]
+        return failed_fields(values, self.numeric.get(key, ()), self.settings.labels.fields)
 
     def collected_keys(self) -> set[str]:
         """The devices that the source still reads. It excludes those that were removed from its list."""
@@ -356,7 +367,8 @@ class StageDevices:
         if fault is not None:
             return DeviceHealth("bad", fault.reason, interval_s)
         if (quality := self.quality(records[-1])) != "good":
-            return DeviceHealth("bad", f"the latest reading has {quality} quality", interval_s)
+            fields = f" of {first_few(failed)}" if (failed := self._failed(key)) else ""
+            return DeviceHealth("bad", f"the latest reading{fields} has {quality} quality", interval_s)
         return DeviceHealth("good", "", interval_s)
 
     def timely_state(self, newest: LatestRecord, now_s: float) -> DeviceState:

@@ -194,8 +194,9 @@ def transform_of(
 
         address, source = parse_address(stage.source), stage.source if remembers else ""
         kind, zone = SOURCES[address.kind].for_address(address), stage_zone(os.environ)
-        is_old, is_live = kind.has_old_records, not kind.replayable
-        return Interpreted(dict(stage.fields), zone, transform, source, accepts_any_age=is_old, reads_devices=is_live)
+        is_old = kind.has_old_records
+        is_device = not (kind.replayable or is_old)  # the empty cells of a followed file are no failures
+        return Interpreted(dict(stage.fields), zone, transform, source, accepts_any_age=is_old, reads_devices=is_device)
     return transform
 
 

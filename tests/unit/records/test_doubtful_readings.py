@@ -127,6 +127,9 @@ def current_readings(records):
         ([{"kwh": 2}], {"kwh": 2}),
         ([{"kwh": 2}, {"door": "open"}], {"kwh": 2, "door": "open"}),
         ([BAKING | {"celsius": None}], {"celsius": "invalid"}),
+        ([{"celsius": None}], {"celsius": "invalid"}),
+        ([{"celsius": None, "kwh": 2}], {"celsius": "invalid", "kwh": 2}),
+        ([{"celsius": "E-17", "kwh": 2}, {"door": "open"}], {"celsius": "invalid", "kwh": 2, "door": "open"}),
         ([{"quality": "bad"}], dict.fromkeys(OVEN, "invalid")),
         ([{"quality": "offline"}, {"kwh": 3}], dict.fromkeys(OVEN, "invalid") | {"kwh": 3}),
     ],
@@ -135,8 +138,15 @@ def test_a_field_that_a_message_lacks_keeps_its_current_value(sql, later, expect
     assert current_readings(oven(BAKING, *later, sql=sql)) == BAKING | expected
 
 
-def test_an_invalid_value_in_a_partial_message_ends_only_its_own_signal():
-    assert current_readings(oven(BAKING, {"celsius": "E-17", "kwh": 2})) == BAKING | {"celsius": "invalid", "kwh": 2}
+@pytest.mark.parametrize("sql", ["", "select celsius, kwh * 1 as kwh from records"])
+@pytest.mark.parametrize(
+    ("later", "celsius_coverage"),
+    [({"celsius": None}, 0.5), ({"celsius": None, "door": "open"}, 0.5), (BAKING | {"celsius": None}, 1)],
+)
+def test_a_null_in_a_partial_message_ends_only_its_own_signal(sql, later, celsius_coverage):
+    records = oven(BAKING, later, sql=sql)
+    cells = [cells_by_key(records, [], [measure("min", name)], 60)["tank"] for name in ("celsius", "kwh")]
+    assert [cell["coverage"] for by_period in cells for cell in by_period.values()] == [celsius_coverage, 1]
 
 
 def test_a_partial_message_keeps_its_nulls_in_the_topic_and_is_restored_without_them():

@@ -103,6 +103,19 @@ def test_a_device_is_stale_within_three_of_its_own_intervals(tmp_path: Path, ver
     assert round(plant.devices()[0].interval_s) == 60, "an outage does not change the interval"
 
 
+def test_a_change_of_another_field_does_not_repair_a_failed_sensor(tmp_path):
+    plant = Plant(tmp_path, "device_interval: changes")
+    plant.after(1, room={"celsius": 4.5, "door": "closed", "spare": None})
+    plant.after(20, room={"celsius": "ERR"})
+    plant.after(20, room={"door": "open"})
+    (device,) = plant.devices()
+    assert (device.state, device.reason) == ("bad", "the latest reading of celsius has bad quality")
+    assert plant.failures() == ["device:room"]
+    plant.after(20, room={"celsius": 5.0, "door": "open"})
+    plant.after(20, room={"door": "closed"})
+    assert plant.states() == ["good"] and not plant.failures()
+
+
 @pytest.mark.parametrize("clock_rate", [1, 0, 60], ids=["correct", "frozen", "racing"])
 def test_an_interval_is_learned_whatever_the_commit_period_and_the_clock(tmp_path: Path, clock_rate: int) -> None:
     plant, commit_s = Plant(tmp_path), 1.6 if clock_rate == 1 else 1.0

@@ -50,7 +50,7 @@ def test_values_are_listed_in_human_readable_form() -> None:
         "plc.pump   true   bad      2 s  main/plc",
         "recipe     Stout  good     2 s  main/plc",
     ]
-    assert view({"values": []}, LOOK) == ["no values"]
+    assert view({"values": []}, LOOK) == ["no values; `hw values devices` lists the readings of devices"]
 
 
 def test_the_curve_shows_the_last_minute() -> None:

@@ -317,7 +317,7 @@ def sparkline(points: list[tuple[float, float]], now: float) -> str:
 def view(response: Values, display: Display) -> list[str]:
     """`hw.values/1` as a table."""
     if not response["values"]:
-        return ["no values"]
+        return ["no values; `hw values devices` lists the readings of devices"]
     rows = [
         [entry["name"], value_text(entry), _quality(entry, display), _age(entry, display), entry["by"]]
         for entry in response["values"]

@@ -74,7 +74,7 @@ class Interpreter:
         self._expects_old_times = any(rule.age_s_max for rule in self.rules)
         self._reads_files = age_s_max == inf  # only their rows have an order that tells the instant
         self.clocks = ClockOffsets(None)
-        self.marks_partial = False  # see `PARTIAL_HEADER`
+        self.reads_devices = False  # whose messages may be partial
         self._wildcards = [converter for converter in self._converters if converter.rule.name.endswith("*")]
         named = [rule for rule in self.rules if not rule.name.endswith("*")]
         self._consumed = {rule.path for rule in named if not rule.metadata}
@@ -125,12 +125,15 @@ class Interpreter:
         else:
             new_values, new_headers = zip(*map(self._with_rest, rows, payloads, headers), strict=True)
         results = list(map(_new_record, zip(keys, new_values, new_headers, times_ms, offsets, strict=False)))
+        lacking, invalid = self._incomplete(raw)
         for index, names in self._invalid_fields(raw, columns).items():
+            invalid.setdefault(index, []).extend(names)
+        for index, names in invalid.items():
             header = INVALID_HEADER, invalid_header(names).encode()
             results[index] = results[index]._replace(headers=(*results[index].headers, header))
         for index in doubtful:
             results[index] = with_doubt_of(inputs[index], results[index])
-        for index in self._partial(raw) - bad if self.marks_partial else ():
+        for index in lacking - bad:
             results[index] = results[index]._replace(headers=(*results[index].headers, PARTIAL))
         if payloads and None in values:  # tombstones
             results = [old if old.value is None else new for old, new in zip(inputs, results, strict=True)]
@@ -177,12 +180,22 @@ class Interpreter:
                         invalid.setdefault(index, []).append(name)
         return invalid
 
-    def _partial(self, raw: Mapping[str, list[Any]]) -> set[int]:
-        """The messages that lack a reading. One that also has a null of its own may be reporting a failure."""
-        columns = [raw[name] for name in self._readings if not name.endswith("*")]
-        if not any(UNSET in column for column in columns):
-            return set()
-        return {index for index, row in enumerate(zip(*columns, strict=True)) if UNSET in row and None not in row}
+    def _incomplete(self, raw: Mapping[str, list[Any]]) -> tuple[set[int], dict[int, list[str]]]:
+        """The messages that lack a reading, and the fields in which a device has reported a failure with null.
+
+        In a complete message with other values, a null may only mean that there is nothing new.
+        """
+        lacking, failed = set[int](), dict[int, list[str]]()
+        names = [name for name in self._readings if not name.endswith("*")] if self.reads_devices else []
+        if not any(UNSET in raw[name] or None in raw[name] for name in names):
+            return lacking, failed
+        for index, row in enumerate(zip(*map(raw.__getitem__, names), strict=True)):
+            if UNSET in row:
+                lacking.add(index)
+            nulls = [name for name, value in zip(names, row, strict=True) if value is None]
+            if nulls and (index in lacking or (self.is_fixed and len(nulls) == len(row))):
+                failed[index] = nulls
+        return lacking, failed
 
     def _without_readings(self, raw: Mapping[str, list[Any]], values: Sequence[bytes | None]) -> set[int]:
         """Messages of another kind become dead letters, since a row of nulls would lose their content."""
@@ -273,7 +286,7 @@ class Interpreted:
         self._notices, self._transform = Notices(), transform
         self.lookups = lookups_of(transform)
         self._interpreter = Interpreter(fields, zone, self._report, inf if accepts_any_age else AGE_S_MAX)
-        self._interpreter.marks_partial = reads_devices
+        self._interpreter.reads_devices = reads_devices
         settings = source, fields.get(FORMAT_FIELD, "")
         self._digests = {name: digest(*settings, name, text) for name, text in fields.items() if name != FORMAT_FIELD}
         self._is_remembering, self._unmatched = bool(source), set(self._digests)
