@@ -202,7 +202,7 @@ def counter_steps(readings, resets, rollover, max_rate, hold_ms):
         rise, guess, is_doubtful, pace = v - v0, "", False, usual_pace(rises, t)
         wrapped = rise + (rollover or 0)
         wraps = rollover and rise < 0 and is_possible(wrapped, t - t0) and wrapped < rollover / (2 if max_rate else 10)
-        for number, (_, old_t, old, size, count, kind, largest) in enumerate(levels):
+        for number, (since, old_t, old, size, count, kind, largest) in enumerate(levels):
             returns = v0 < old <= v if size < 0 else v < v0
             if not returns or count in recovered or abs(rise) <= abs(size) / 2 or not is_possible(v - old, t - old_t):
                 continue
@@ -217,7 +217,7 @@ def counter_steps(readings, resets, rollover, max_rate, hold_ms):
                     continue
             recovered = {earlier for earlier in recovered if earlier < count}
             del steps[count:], levels[number:]
-            t0, rise, guess = old_t, v - old, "glitch"
+            t0, rise, guess = old_t if hold_ms < 400 * DAY else since, v - old, "glitch"
             break
         else:
             if is_possible(rise, t - t0):

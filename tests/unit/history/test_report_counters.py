@@ -10,7 +10,7 @@ import pytest
 from headworks.history.reports.counters import Counter
 from headworks.history.reports.summaries import Summaries
 from headworks.model.signals.counters import CounterLimits, Reading, advance, advance_resetting
-from support.reports import DAY, HOUR, MINUTE, cells_of, local, measure, report_of
+from support.reports import DAY, HOUR, MINUTE, cells_of, local, measure, objects, of_rows, report_of
 from support.sizes import slow_except
 
 START, QUARTER = local("2026-01-05"), 15 * MINUTE
@@ -53,6 +53,16 @@ def test_both_classifications(values, settings, streamed, reported, note):
     counter.finish()
     assert (total, sum(step.increase for step in steps)) == (streamed, reported)
     assert "".join({step.guess for step in steps}) == note
+
+
+@pytest.mark.parametrize(("hold_s", "noted"), [(0.0, [False, True]), (2 * 86_400.0, [True, True])])
+def test_a_glitch_counts_once_and_marks_only_the_periods_that_it_can_affect(tmp_path, hold_s, noted):
+    values = {0: 12_160.0, 23: 12_162.0, 25: 12_000.0, 26: 12_200.0}
+    rows = [{"key": "a", "time": START + hour * HOUR, "v": value} for hour, value in values.items()]
+    result = of_rows(rows, report_of(measure("increase", hold_s=hold_s)), range(START, START + 2 * DAY), tmp_path)
+    assert ["glitch" in row["notes"] for row in objects(result.cells)] == noted
+    (total,) = objects(result.totals)
+    assert total["increase"] == 40 and "glitch at" in total["notes"]
 
 
 def load(history, **series):

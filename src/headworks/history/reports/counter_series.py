@@ -197,7 +197,7 @@ class CounterSeries(Series):
         return start_ms - self._next_ms <= EXCURSION_MS_MAX
 
     def _book_step(self, step: Step[_Arrival]) -> None:
-        start_ms, end_ms, increase, guess, (totals, is_polled, follows_outage) = step
+        start_ms, end_ms, increase, guess, (totals, is_polled, follows_outage), ignored_ms = step
         grid = self._grid
         if totals is None or end_ms < grid.start_ms or start_ms >= grid.end_ms:
             return
@@ -222,13 +222,16 @@ class CounterSeries(Series):
             for cell in grid.guessed_cells(start_ms, end_ms):
                 totals.note(cell, "divided", key, end_ms)
         if guess:  # it also concerns the cells to which it has left no increase
-            is_merged_later = bool(measure.peak_s or measure.prices)  # where it must count once
-            for number, cell in enumerate({*cells, *(grid.cell_of[slot] for slot, _ in parts)}):
-                totals.note(cell, guess, key, end_ms, 0 if number and is_merged_later else 1)
+            if ignored_ms is not None and not (is_polled or measure.peak_s):
+                parts = grid.parts(ignored_ms, end_ms)  # the earlier cells would not have had any
+            for cell in {*cells, *(grid.cell_of[slot] for slot, _ in parts)}:
+                totals.note(cell, guess, key, end_ms, 0)
+            if (slot := grid.slot_at(booked_ms)) is not None:  # so that a total counts it once
+                totals.note(grid.cell_of[slot], guess, key, end_ms)
 
     def _shares(self, step: Step[_Arrival], parts: Sequence[tuple[int, int]]) -> dict[int, float]:
         """Divide an increase by time. Except for a peak, a whole number stays whole, and the shares add up to it."""
-        start_ms, end_ms, increase, _, _ = step
+        start_ms, end_ms, increase, *_ = step
         length_ms = end_ms - start_ms
         if parts[0][1] == length_ms:
             return {self._grid.cell_of[parts[0][0]]: increase}

@@ -30,13 +30,17 @@ Owner = TypeVar("Owner")
 
 
 class Step(NamedTuple, Generic[Owner]):
-    """The increase between two readings. `owner` came with the later one."""
+    """The increase between two readings. `owner` came with the later one.
+
+    A glitch began with the reading at `ignored_ms`.
+    """
 
     start_ms: int
     end_ms: int
     increase: float
     guess: Guess
     owner: Owner
+    ignored_ms: int | None = None
 
 
 class Rise(NamedTuple):
@@ -154,9 +158,10 @@ class Counter(Generic[Owner]):
         if self._is_spike(before, reading, following):
             self._keep(Step(reading.time_ms, reading.time_ms, 0.0, "glitch", owner))
         elif (number := next(self._returns(before, reading, RETURN_FACTOR), None)) is not None:
-            level = self._excursions[number].before
+            level, since_ms = self._excursions[number].before, self._excursions[number].since_ms
             del self._excursions[number:]
-            self._record(level, reading, reading.value - level.value, "glitch", owner)
+            self._keep(Step(level.time_ms, reading.time_ms, reading.value - level.value, "glitch", owner, since_ms))
+            self._previous = reading
         elif self._is_plausible(change, before, reading):
             is_doubtful = next(self._returns(before, reading, DOUBT_FACTOR), None) is not None
             if is_leap := self._is_leap(change, before, reading, following):
