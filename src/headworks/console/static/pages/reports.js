@@ -10,6 +10,8 @@ const PAGE_ROWS = 100;
 const TOTALS_MAX = 500;
 const PERIODS = ["15m", "hour", "shift", "day", "week", "month", "year", "total"];
 const FORMATS = { xlsx: "Excel", csv: "CSV", json: "JSON" };
+const DEFAULT_PERIOD_S = 7 * 86_400;
+const YEAR_S = 365 * 86_400;
 const CUSTOM = "custom";
 const RANGES = {
   "from=24h": "Last 24 hours",
@@ -93,6 +95,15 @@ function choose(view, query) {
   view.draw();
 }
 
+/**
+ * The default `period` would show a monthly report with only one month.
+ * @param {Summary} summary
+ * @param {string} [per]
+ */
+function opensWithYear(summary, per) {
+  return ["month", "year"].includes(per || summary.per) && summary.period_s === DEFAULT_PERIOD_S;
+}
+
 /** @param {Event} event */
 const chosenValue = (event) => /** @type {HTMLInputElement} */ (event.currentTarget).value;
 
@@ -118,7 +129,8 @@ function choices(view, summary, hasShifts) {
   const relative = last ? `last=${last}` : from && `from=${from}`;
   const range = custom || until || /^\d{4}-/.test(from) ? CUSTOM : relative;
   const isOffered = (/** @type {string} */ choice) => hasShifts || !choice.endsWith("shift");
-  const ranges = [["", `Default (${span(summary.period_s)})`], ...Object.entries(RANGES), [CUSTOM, "Custom"]];
+  const defaultS = opensWithYear(summary, per) ? YEAR_S : summary.period_s;
+  const ranges = [["", `Default (${span(defaultS)})`], ...Object.entries(RANGES), [CUSTOM, "Custom"]];
   if (!ranges.some(([value]) => value === range)) {
     ranges.push([range, /^\d+s$/.test(from) ? `Last ${span(Number.parseInt(from, 10))}` : last || from]);
   }
@@ -225,7 +237,8 @@ export async function page(view) {
   const summary = reports.find((report) => report.name === name);
   if (!summary) throw new Fault({ message: `cannot find the report ${name}` });
   const { from, until, last, per } = view.query;
-  const request = { name, options: { from, until, last, per } };
+  const start = from || until || last || !opensWithYear(summary, per) ? from : "365d";
+  const request = { name, options: { from: start, until, last, per } };
   /** @type {Computation} */
   const computation = view.keep("computation", () => new Computation(view));
   computation.follow(request);
