@@ -21,6 +21,7 @@ CHUNK_BYTES, FETCHED_CELLS = 8 << 20, 500_000
 ROW_COLUMN = "headworks.row"  # identifies the stored rows of a change
 ROW = f'"{ROW_COLUMN}"'
 _OTHER_ROWS = re.compile(r'"class":"(WINDOW|SUBQUERY)"|"function_name":"un(nest|list)"', re.IGNORECASE)
+_NULL_TESTS = re.compile(r'"type":"(OPERATOR_(COALESCE|IS_(NOT_)?NULL)|COMPARE_(NOT_)?DISTINCT_FROM)"')
 
 
 class RowDatabase:
@@ -119,6 +120,11 @@ def names_in(text: str) -> tuple[set[str], set[str]]:
 
     json.loads(_syntax_tree(text), object_hook=visit)
     return columns, functions
+
+
+def handles_nulls(text: str) -> bool:
+    """Whether an expression has `coalesce`, `ifnull`, `is null` or `is distinct from`. Raises `duckdb.Error`."""
+    return bool(_NULL_TESTS.search(_syntax_tree(text)))
 
 
 @lru_cache

@@ -27,9 +27,10 @@ NoteKind = Literal[
     "divided",
     "partial",
     "unpriced",
+    "split",
 ]
 COUNTER_GUESSES: tuple[NoteKind, ...] = ("reset", "jump", "glitch", "estimated")
-_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling", "coarse", "divided")
+_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling", "coarse", "divided", "split")
 _PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introduces the keys
     "missing": ("data missing", "from"),
     "estimated": ("estimated", "for"),
@@ -40,6 +41,7 @@ _PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introdu
     "straddling": ("interval spans periods", "for"),
     "coarse": ("readings too far apart", "for"),
     "divided": ("readings too far apart", "for"),
+    "split": ("needs its fields in one reading", "from"),
 }
 
 

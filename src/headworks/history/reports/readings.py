@@ -2,6 +2,8 @@
 
 A value is a finite number, NaN for a bad reading, or null if the row says nothing about the measure. It is infinite
 for a bad record without the measure's fields, which the device may not have at all.
+
+A row is *split* if it has only some of a measure's fields. The others may have arrived in another row.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from headworks.errors import Refused
-from headworks.history.database import CHUNK_BYTES, RowDatabase, expression, identifier, names_in
+from headworks.history.database import CHUNK_BYTES, RowDatabase, expression, handles_nulls, identifier, names_in
 from headworks.history.files.copies import is_never_copy
 from headworks.history.files.day_files import ORDER, day_numbers
 from headworks.history.files.external_sort import FAN_IN, merged_runs, regrouped, sorted_tables
@@ -37,6 +39,7 @@ from headworks.model.signals.validity import QUALITY
 LABELS = "labels"  # the column with a JSON array of the label fields; those of the measures are numbered
 UNCERTAIN, NEVER_COPY, RETAINED = "uncertain", "never copy", "retained"
 _ORIGIN, _BAD, _VOID = "headworks.origin", "headworks.bad", "headworks.void"
+_ABOUT_RECORD = frozenset({"key", "time", "headers", "partition", "offset", QUALITY})  # the columns that are no signal
 _VOLATILE = re.compile(r"now|today|ago|random|uuid(v[47])?|(gen_random|current|get_current|transaction)_.*")
 
 
@@ -159,6 +162,9 @@ class Readings:
             self._selects.append(f"{value} as {identifier(str(number))}")
             self.measured[measure] = frozenset(columns)
             self.fields |= columns
+        for number, measure in enumerate(measures):
+            if is_split := _split_sql(measure, self.measured[measure] - _ABOUT_RECORD):
+                self._selects.append(f"{is_split} as {identifier(split_column(number))}")
         if label_fields:
             self._selects.append(f"json_array({', '.join(map(_label_sql, label_fields))})::varchar as {LABELS}")
 
@@ -215,6 +221,19 @@ def _label_sql(name: str) -> str:
     if name == NODE_LABEL:
         return f"coalesce(to_json({identifier(name)}), to_json({identifier(_ORIGIN)}))"
     return identifier(name)
+
+
+def split_column(measure: int) -> str:
+    """The name of the column that marks the split rows. Only a measure that can have any has it."""
+    return f"split {measure}"
+
+
+def _split_sql(measure: MeasureSpec, signals: frozenset[str]) -> str | None:
+    """An event is one record, and an expression that handles nulls says itself what a missing field means."""
+    if len(signals) < 2 or measure.counts_events or handles_nulls(measure.expression):
+        return None
+    count = " + ".join(f"({identifier(name)} is not null)::int" for name in sorted(signals))
+    return f"({count}) between 1 and {len(signals) - 1}"
 
 
 def _invalid_column(measure: int) -> str:

@@ -19,7 +19,7 @@ from headworks.model.history.reports import ReportSpec
 from headworks.signals.timelines import MEMORY_MS
 
 CONTEXT_MS = MEMORY_MS + LOOKBACK_MS + 2 * DAY_MS  # beyond a range, in which a reading can affect it
-_QUALITY, _VALUE, _RETAINED = ":quality", ":value", ":retained"  # no label has such a name
+_QUALITY, _VALUE, _RETAINED, _SPLIT = ":quality", ":value", ":retained", ":split"  # no label has such a name
 _RunsByKey = dict[str, list[Run]]
 
 
@@ -84,7 +84,9 @@ class Scan:
             return {_RETAINED}
         state = set(self._ledger.grouping.field_labels(run.labels))
         if run.first is not None:
-            state.update([_QUALITY, _VALUE] if is_good(run) else [_QUALITY])
+            state.update([_QUALITY, _VALUE, _SPLIT] if is_good(run) else [_QUALITY])
+        elif run.doubt == "split":
+            state.add(_SPLIT)
         return state
 
     def _look_ahead(self, day: int, needed: list[set[str]]) -> Iterator[str]:

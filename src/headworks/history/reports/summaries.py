@@ -33,6 +33,7 @@ from headworks.history.reports.readings import (
     Readings,
     StoredDays,
     day_span,
+    split_column,
     table_source,
 )
 from headworks.model.history.reports import MeasureSpec
@@ -43,11 +44,12 @@ CACHED_RUNS_MAX = 250_000  # of one day
 REREAD_DAYS_MAX = 4
 _AGGREGATES: dict[str, str] = {"min": "min", "max": "max", "increase": "max"}  # the others are sums
 # `foreign` is a bad record without the measure's fields. A `retained` message only shows that the key has them.
-Doubt = Literal["", "uncertain", "repeated", "foreign", "retained"]
+# A `split` record has only some of them.
+Doubt = Literal["", "uncertain", "repeated", "foreign", "retained", "split"]
 
 
 class Run(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The values are NaN if the readings are bad, and None if they only have labels.
+    """The values are NaN if the readings are bad, and None if they only have labels or some of the fields.
 
     `inner` is the measure's total within the run, and for a counter its largest step. `rate` is a counter's fastest
     increase per second.
@@ -204,6 +206,9 @@ def _summarize(
         is_foreign = pc.is_inf(values).fill_null(False)
         values = pc.if_else(is_foreign, math.nan, values) if is_foreign.true_count else values
         readings = pa.table(common | {"value": values, "foreign": is_foreign, "slot": slots[number]})
+        if split_column(number) in rows.column_names and pc.any(is_split := rows[split_column(number)]).as_py():
+            is_other = pc.or_(pc.is_nan(values).fill_null(False), common[RETAINED])
+            readings = readings.append_column("split", pc.and_not(is_split, is_other))
         if instants.false_count and measure.kind == "increase":  # otherwise the last to arrive is the current one
             order = [(name, "ascending") for name in ("instant", "value", UNCERTAIN)]
             order += [(LABELS, "ascending")] if LABELS in common else []
@@ -213,7 +218,7 @@ def _summarize(
 
 
 def _informative(readings: pa.Table) -> dict[str, pa.Array]:
-    """The columns of the rows that have a value or new labels. The value of a retained message becomes NaN."""
+    """The columns of the rows that have a value or new labels, or are split. A retained value becomes NaN."""
     if pc.any(readings[RETAINED]).as_py():
         has_fields = pc.and_not(readings["value"].is_valid(), readings["foreign"])
         readings = readings.filter(pc.or_(has_fields, pc.invert(readings[RETAINED])))
@@ -221,6 +226,8 @@ def _informative(readings: pa.Table) -> dict[str, pa.Array]:
         readings = readings.drop_columns("value").append_column("value", values)
     if readings["value"].null_count:
         is_kept = readings["value"].combine_chunks().is_valid()
+        if "split" in readings.column_names:
+            is_kept = pc.or_(is_kept, readings["split"].combine_chunks())
         if LABELS in readings.column_names:
             changes = (_changes(readings[name].combine_chunks()) for name in ("key_number", LABELS, RETAINED))
             is_kept = reduce(pc.or_, changes, is_kept)
@@ -272,6 +279,8 @@ def _doubts(columns: dict[str, pa.Array], before: pa.Array, elapsed_ms: pa.Array
     values = columns["value"]
     doubts = pc.if_else(columns["foreign"], pa.scalar(3, pa.int8()), columns[UNCERTAIN].cast(pa.int8()))
     doubts = pc.if_else(columns[RETAINED], pa.scalar(4, pa.int8()), doubts)
+    if "split" in columns:
+        doubts = pc.if_else(columns["split"], pa.scalar(5, pa.int8()), doubts)
     if not measure.counts_events:
         return doubts
     is_repeated = pc.and_not(pc.equal(elapsed_ms, 0), pc.or_(_changes(columns["key_number"]), columns[NEVER_COPY]))

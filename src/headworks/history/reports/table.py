@@ -34,6 +34,8 @@ _NOTE_WARNINGS: dict[tuple[NoteKind, ...], str] = {
     ("divided",): "a counter's readings are too far apart for the periods, shifts or bands in {}, "
     "so its increase is an estimate",
     ("partial",): "an incomplete interval may hide a higher peak in {}",
+    ("split",): "readings have only some of the fields of a measure in {}, so it may be wrong; send the fields "
+    "together, or measure one and group `by` the others; if a device has no such field, exclude it with `key`",
     ("unpriced",): "a price is missing from {}",
     ("straddling",): "the interval of a total spans several periods in {}; choose longer periods",
 }
