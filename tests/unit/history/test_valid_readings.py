@@ -141,7 +141,7 @@ def test_without_hold_a_sample_lasts_until_it_is_overdue(history):
     spec = measure("integral", follows_signal=True)
     assert cells(history, spec, (0, 1), source((at(0), at(2)), timing=sampled(3600))) == [(22.5, 0.4687, "")]
     assert cells(history, spec) == [(48, 1, "unknown interval")]
-    assert "set `hold`" in result_of(history, spec).warnings[0]
+    assert "`device_interval`" in result_of(history, spec).warnings[0]
 
 
 def test_a_cell_does_not_depend_on_the_range_across_a_restart_at_midnight(history):
