@@ -685,6 +685,7 @@ class Occurrence(TypedDict):
     at: float
     rearms: bool
     since_at: float
+    past_until_at: float
 
 class OffsiteSummary(TypedDict):
     backup_at: float | None

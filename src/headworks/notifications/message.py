@@ -62,7 +62,7 @@ class Item(msgspec.Struct, frozen=True):
     link: str | msgspec.UnsetType = msgspec.UNSET  # to the console
     keys: list[str] | msgspec.UnsetType = msgspec.UNSET  # all new devices of a digest
     labels: dict[str, str] | msgspec.UnsetType = msgspec.UNSET  # of the device
-    since: float | msgspec.UnsetType = msgspec.UNSET  # the start and end of a problem that has ended
+    since: float | msgspec.UnsetType = msgspec.UNSET  # the start of an alarm, or of a problem that has ended
     until: float | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -139,13 +139,14 @@ def _summarize_events(records: Sequence[Record], home: str) -> Item:
     if kind in OPEN_ALERTS and not advice.get("by"):
         commands.append(f"hw alert ack {shlex.quote(short(subject))}{more}")
     has_ended = kind in ALERTS and "since" in advice and "until" in advice
+    is_alarm = kind in ALERTS and "since" in advice and subject.startswith("rule:")
     return Item(
         title=title_of(event),
         unit=subject,
         run=run,
         kind=kind,
         at=float(event.get("at") or newest.get("time") or 0.0),
-        since=advice["since"] if has_ended else msgspec.UNSET,
+        since=advice["since"] if has_ended or is_alarm else msgspec.UNSET,
         until=advice["until"] if has_ended else msgspec.UNSET,
         code=data.get("code"),
         signal=data.get("signal"),
@@ -227,7 +228,7 @@ def details(item: Item) -> str:
     facts += [f"run {short(item.run)}"] if item.run else []
     facts += [f"{item.count} times"] if item.count > 1 and item.unit else []
     lines = [", ".join(facts)] if facts else []
-    if item.kind == "AlertSolved" and item.since and item.until:
+    if item.since and item.until:
         lines.append(f"from {_format_time(item.since)} to {_format_time(item.until)}")
     lines += [f"| {line}" for line in item.output] + ([item.fix] if item.fix else [])
     return "\n".join(f"  {line}" for line in [*lines, *item.commands])

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from pydantic import BeforeValidator, Field
 
-from headworks.config.schema.field_types import Constant, Duration, Text
+from headworks.config.schema.field_types import Boolean, Constant, Duration, Text
 from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.placement import Nodes
@@ -60,6 +60,9 @@ class AlertRule(Section):
     )
     calendar: Annotated[RuleCalendar, StoredIn(RuleSpec, "calendar")] = Field(
         default=[], description="The hours in which the rule raises alarms, in the file's `zone`. Default: always."
+    )
+    hold_fields: Annotated[Boolean, StoredIn(RuleSpec, "hold_fields")] = Field(
+        default=False, description="A field that a record lacks keeps its latest value from the same device."
     )
     late: Annotated[Duration, Added("0.5.0")] = Field(
         default=0.0, description="How long `latest` waits for the readings of other keys, by default `5s`."

@@ -23,6 +23,12 @@ class Occurrence(msgspec.Struct, frozen=True):
     at: float
     rearms: bool = False
     since_at: float = 0.0  # the start of the violation, which is also that of its episode
+    past_until_at: float = 0.0  # its end, if that was well before the rule found it, as in a backlog
+
+    @property
+    def period(self) -> tuple[float, float] | None:
+        """See `Condition.period`."""
+        return (self.since_at, self.past_until_at) if self.past_until_at else None
 
 
 class Problem(msgspec.Struct, frozen=True):
@@ -107,6 +113,8 @@ class Alert(msgspec.Struct, frozen=True):
         """
         latest = replace(self.problem, text=problem.text, occurrence=problem.occurrence, period=problem.period)
         alert = replace(self, problem=latest)
+        if self.problem.occurrence and self.problem.occurrence.period and problem.occurrence:
+            alert = replace(alert, since_at=min(problem.occurrence.since_at, at))  # the past one was reported as ended
         if problem.occurrence is None or not problem.occurrence.rearms:
             return alert
         alert = replace(alert, is_untold=True)

@@ -48,6 +48,7 @@ class RuleSpec(msgspec.Struct, frozen=True):
     # `when` and `until` have `${node}` or `${label:NAME}` until the rule starts
     has_variables: Annotated[bool, Since("0.5.0", restarts=True, ignorable=False)] = False
     calendar: Annotated[tuple[Window, ...], Since("0.6.0", restarts=True, ignorable=False)] = ()  # always, if empty
+    hold_fields: Annotated[bool, Since("0.6.0", restarts=True, ignorable=False)] = False
 
     @property
     def threshold(self) -> tuple[str, float | None]:

@@ -31,7 +31,6 @@ from msgspec.structs import replace
 from headworks.connector_api.claims import digest
 from headworks.errors import Refused
 from headworks.foundation.sizes import first_few
-from headworks.model.alarms.alerts import Occurrence
 from headworks.model.alarms.rules import (
     ALARMS_MAX,
     DETAILED_MAX,
@@ -50,7 +49,7 @@ from headworks.records.event_order import HISTORICAL, RETAINED, is_late, order_m
 from headworks.records.frames import Frame
 from headworks.records.record_fields import RecordFields
 from headworks.records.truncation import is_marker
-from headworks.stage.alarms.alarm_text import Samples, alarm_detail, alarm_text, key_text, summary_of
+from headworks.stage.alarms.alarm_text import Samples, alarm_detail, key_text, summary_of
 from headworks.stage.alarms.current_values import (
     CurrentValue,
     CurrentValues,
@@ -59,6 +58,7 @@ from headworks.stage.alarms.current_values import (
     with_other_shapes,
 )
 from headworks.stage.alarms.frame_subjects import SUBJECT_PREFIX, shortened, subject_of, subjects_of, timed_records
+from headworks.stage.alarms.held_fields import HELD_PREFIX, HeldFields
 from headworks.stage.alarms.key_filter import KeyFilter, cleared
 from headworks.stage.alarms.key_patterns import KeyPatterns
 from headworks.stage.alarms.key_times import ENTRY as _TIMES
@@ -69,6 +69,7 @@ from headworks.stage.alarms.measurements import Measurements
 from headworks.stage.alarms.other_keys import with_latest, without_latest
 from headworks.stage.alarms.rule_hours import OFF_HOURS, RuleHours, Span
 from headworks.stage.alarms.silent_keys import silent_subjects
+from headworks.stage.alarms.split_fields import SplitFields
 from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, UNTIMED, KeySubject, Timers
 from headworks.stage.alarms.undecided_keys import UndecidedKeys
 from headworks.stage.alarms.verdicts import (
@@ -86,7 +87,9 @@ from headworks.stage.alarms.violations import (
     UNCONFIRMED,
     UNREPORTED_PREFIX,
     UnreportedViolations,
+    alarm_of,
     begun_by,
+    ended,
     event_time,
     held_for_ms,
     note_peak,
@@ -116,7 +119,7 @@ class AlertRule:
         self._spec, self._topic, self._sql = spec, topic, Evaluator(spec, edition=edition)
         settings = topic, spec.key, spec.by, spec.where, str(bool(spec.when)), *sorted(spec.labels)
         self.store = StateStore(f"rule {digest(*settings)}")
-        self._definition = digest(*settings, self._expressions_digest, spec.listed_labels)
+        self._definition = digest(*settings, self._expressions_digest, spec.listed_labels, str(spec.hold_fields))
         self._judged_at: float | None = None  # during `judge_current`, whose records are older than their transitions
         self._hours = RuleHours(spec.calendar)
         self._labelled = LabelledKeys(spec) if spec.labels else None
@@ -143,7 +146,9 @@ class AlertRule:
         of_query = self._sql.warning_except_fields if self.timers.complete == self._definition else self._sql.warning
         texts = of_query, self._keys.warning, self._samples.warning, self._notices, self._clocks_set_back
         of_latest = self.latest.warning if self.latest else ""
-        return "; ".join(filter(None, map(str, (self._undecided.warning, of_latest, unmatched, *texts))))
+        return "; ".join(
+            filter(None, map(str, (self._split.warning, self._undecided.warning, of_latest, unmatched, *texts)))
+        )
 
     @property
     def undecided(self) -> tuple[int, ...]:
@@ -173,6 +178,7 @@ class AlertRule:
         names = [(_KEY + name.encode(), name) for name in retired_at]
         names += [(key, name) for key in subjects if (name := key_text(key[1:])) in retired_at]
         keys = {key for key, name in names if self._last_arrival(key) <= retired_at[name]}
+        self._held.forget(*keys)
         return [transition for key in sorted(keys) for transition in self._forget(key)]
 
     def _last_arrival(self, key: bytes) -> float:
@@ -200,6 +206,7 @@ class AlertRule:
         if is_valid:
             self.store.put(_TOPIC, _encode(replace(old, has_matched=False)))
         else:
+            HeldFields(self._spec, self._sql, self.store).clear()
             self.store.put(_TIMES, None)
             self.store.put(_TOPIC, _encode(Timers(KeySubject(), serial=old.serial)))
 
@@ -211,6 +218,8 @@ class AlertRule:
         self._saved_at = self.timers.now
         self.timers.has_matched |= self.has_subjects()  # version 0.3.0 did not store it
         self._times = KeyTimes(self.store)
+        self._held = HeldFields(self._spec, self._sql, self.store)
+        self._split = SplitFields(self._spec, self.timers)
         self._restored_ms = dict(self._times.by_key) if self.is_starting else {}
         self.is_current = False  # whether records are applied as they arrive, and not from a backlog
         self._recovered = set[bytes]()  # stored only because their alarm is still listed
@@ -237,16 +246,18 @@ class AlertRule:
 
     def judge_current(self, current: CurrentValues) -> list[Record]:
         """Judge the keys that have sent nothing since `restore`. The rule must have read all of these records."""
+        current = self._held.merged(current)
         values, batch = current.values, current.frame
         if batch is None or self._spec.forget_s or self._measurements.invalid.needs_rating:
             values = [value for value in values if not 0 < self._spec.forget_s <= value.device.age_s]
-            batch = Frame(self._rated([value.record for value in values]))
+            batch = Frame(self._measurements.invalid.all_rated([value.record for value in values]))
         excluded = with_other_shapes(batch, self._excluded_by_labels(batch))
         transitions = self._drop(subject_of(batch[number]) for number in excluded if not self._spec.by)
         decided = dict[bytes, tuple[CurrentValue, Verdict]]()
         selected = cleared(self._keys.select(batch, self.timers), excluded | invalidated(batch)) if batch else b""
         is_rated = batch is not current.frame
         for number, key, verdict in self._sql.evaluate_selected(batch, selected):
+            self._split.observe(key, batch[number])
             if verdict != (None, None) or not self._spec.when or key not in decided:
                 decided[key] = values[number]._replace(record=batch[number]) if is_rated else values[number], verdict
         self._judged_at = self._backlog_until = time.time()
@@ -278,9 +289,8 @@ class AlertRule:
         if verdict == (None, None) and key not in self.store.entries:  # a device without the rule's fields
             return []
         record, newest_ms = value.record, self._times.newest_ms(key)
-        if value.device.is_overdue or newest_ms != self._restored_ms.get(shortened(key), 0):
-            return []
-        if RETAINED in record.headers and newest_ms:
+        was_judged = newest_ms != self._restored_ms.get(shortened(key), 0) and not self._spec.hold_fields
+        if value.device.is_overdue or was_judged or (RETAINED in record.headers and newest_ms):
             return []
         if is_late(order_ms(record), newest_ms):
             if not value.is_ordered:
@@ -304,12 +314,8 @@ class AlertRule:
         self._put(key, subject)
         return [transition]
 
-    def _rated(self, records: Sequence[Record]) -> Sequence[Record]:
-        invalid = self._measurements.invalid
-        return list(map(invalid.rated, records)) if invalid.needs_rating else records
-
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
-        records = self._rated(records)
+        records = self._measurements.invalid.all_rated(self._held.completed(records))
         if self.latest is not None:
             records = [with_latest(record, self.latest) for record in records]
         transitions, failed = list[Record](), dict[int, str]()
@@ -324,6 +330,7 @@ class AlertRule:
             if not batch.has_markers:
                 verdicts = self._sql.evaluate_batch(batch, cleared(self._keys.select(batch, self.timers), excluded))
                 numbers = self._notable_records(verdicts, batch)
+                self._split.observe_batch(verdicts, batch)
                 self._times.note_healthy(verdicts, batch, numbers, self.timers.now)
                 if ignored := verdicts.indexes(IGNORED):
                     outcomes["filtered"] = ignored
@@ -360,7 +367,7 @@ class AlertRule:
     def can_skip(self) -> bool:
         """Whether the rule supports `skip`. Its cost for a record is then small and bounded."""
         is_plain = self._sql.plain_limits is not None and self._sql.takes_batches and self._labelled is None
-        adds_fields = self.latest is not None or self._measurements.invalid.needs_rating
+        adds_fields = self.latest is not None or self._measurements.invalid.needs_rating or self._spec.hold_fields
         return is_plain and not adds_fields and (self.timers.has_matched or not self._spec.key)
 
     def skip(self, whole: Frame, patterns: KeyPatterns) -> RecordCounts | None:
@@ -377,6 +384,7 @@ class AlertRule:
         verdicts = self._sql.evaluate_batch(batch, selected)
         if self._notable_records(verdicts, batch):
             return None
+        self._split.observe_batch(verdicts, batch)
         self._times.note_healthy(verdicts, batch, (), self.timers.now)
         self._times.limit(self._timed_keys_max)
         delivered = len(batch) - verdicts.codes.count(IGNORED)
@@ -389,9 +397,9 @@ class AlertRule:
         """Forget the keys whose labels no longer match."""
         transitions = list[Record]()
         for key in sorted(self.store.entries.keys() & set(keys)):
-            if ended := self._forget(key, outcome="rule changed"):
+            if resolved := self._forget(key, outcome="rule changed"):
                 self._dropped = [*self._dropped, key_text(key[1:])][-ALARMS_MAX:]
-                transitions += ended
+                transitions += resolved
         return transitions
 
     def _notable_records(self, verdicts: BatchVerdicts, batch: Frame) -> list[int]:
@@ -418,6 +426,7 @@ class AlertRule:
             return "filtered"
         key, verdict = self._sql.evaluate(record)
         self._undecided.observe(key, record, verdict.violates, self.timers.now)
+        self._split.observe(key, record, verdict.violates)
         return self._apply_evaluated(key, record, verdict)
 
     def _apply_evaluated(self, key: bytes, record: Record, verdict: Verdict) -> list[Record] | Outcome:
@@ -523,7 +532,7 @@ class AlertRule:
         self._put(key, subject)
 
     def _check_late(self, key: bytes, subject: KeySubject, run: LateRun, now: float) -> list[Record]:
-        next_due_at = self._times.next_due_at(key)
+        next_due_at = self._times.interval(key).due_at
         if run.is_due(now, next_due_at, is_firing=subject.is_firing):
             return self._follow_clock(key, subject, run, now)
         is_in_grace = self.timers.now - run.began_at < GRACE_S
@@ -553,6 +562,7 @@ class AlertRule:
         self._clocks_set_back.add(key[1:], run.last_ms, self.timers.now - run.last_at)
         self._late_keys.observe(key[1:], is_late=False)
         self._times.set_back(key, run.last_ms)
+        self._held.set_back(key, run.last_ms)
         subject.late, subject.since_ms = None, UNTIMED
         self._put(key, subject)
         return transitions
@@ -632,12 +642,10 @@ class AlertRule:
 
     def _onset(self, key: bytes, record: Record) -> tuple[str, Violation]:
         """The sample and the violation, for the first violating record of a key."""
-        spec = self._spec
-        exceeded = self._measurements.exceeded(record, spec.message)
-        violation = begun_by(record, exceeded, self._judged_at)
         mark = FROM_HISTORY if HISTORICAL in record.headers else UNCONFIRMED * self._is_unconfirmed(record)
-        if not spec.message:
-            summary = summary_of(violation, spec.when, record)
+        violation = begun_by(record, self._measurements.exceeded(record, self._spec.message), self._judged_at)
+        if not self._spec.message:
+            summary = summary_of(violation, self._spec.when, record)
             violation = replace(violation, headline=f"{key_text(key[1:]) or self._topic}: {summary}{mark}")
         return self._samples.text(key, record) + mark, violation
 
@@ -669,7 +677,7 @@ class AlertRule:
         wall_at = time.time() - (timers.now - now) if wall_at is None else wall_at
         is_open = self._hours.is_open(wall_at, spec.silent_s)
         for key, stored in list(self.store.entries.items()):
-            if key == _TIMES or key.startswith(UNREPORTED_PREFIX):
+            if key == _TIMES or key.startswith((UNREPORTED_PREFIX, HELD_PREFIX)):
                 continue
             subject = timers.topic if key == _TOPIC else _decode(stored)
             if subject.late is not None:
@@ -699,7 +707,7 @@ class AlertRule:
         if self._sql.has_seen_all_fields:
             timers.complete = self._definition
         self._times.save(timers.now)
-        self._save_timers()
+        self._save_timers(is_urgent=self._split.update_warning(self._times.interval))
         self._detailed = heapq.nsmallest(DETAILED_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))
         kept = self.alarm_keys if len(self._latest) > DETAILED_MAX else self.store.entries
         self._latest = {key: record for key, record in self._latest.items() if key in kept}
@@ -720,6 +728,7 @@ class AlertRule:
         self._recovered.discard(key)
         self._times.forget(key)
         self._undecided.forget(key)
+        self._split.forget(key)
         if stored and (subject := _decode(stored)).is_firing:
             return [self._toggle(key, subject, time.time(), outcome=outcome)]
         return []
@@ -778,9 +787,7 @@ class AlertRule:
     def _end_violation(self, subject: KeySubject, wall_at: float, outcome: str) -> None:
         if (violation := subject.violation) is None or violation.resolved_at is not None:
             return
-        if wall_at <= violation.since_at:  # the device's clock is frozen or was set back
-            wall_at = violation.since_at + max(0.0, time.time() - violation.raised_at)
-        subject.violation = replace(violation, resolved_at=wall_at, outcome=outcome)
+        subject.violation = ended(violation, wall_at, outcome)
         self._report(subject.violation)
 
     def _report(self, violation: Violation) -> None:
@@ -788,11 +795,5 @@ class AlertRule:
             self._notices.add("episodes", "some alarms are missing from the history, because too many await storage")
 
     def _alarm(self, key: bytes, subject: KeySubject) -> Alarm:
-        name = "" if key == _TOPIC else key_text(key[1:])
-        text = alarm_text(self._spec, self._topic, None if key == _TOPIC else name, subject.sample)
-        if (violation := subject.violation) is None:
-            return Alarm(name, text)
-        if self._edition > 1:
-            text = violation.headline or text
-        occurrence = Occurrence(violation.serial, violation.raised_at, self._edition > 1, violation.since_at)
-        return Alarm(name, text, occurrence, violation.record_key, violation.label_candidates)
+        name = None if key == _TOPIC else key_text(key[1:])
+        return alarm_of(self._spec, self._topic, name, subject, self._edition)

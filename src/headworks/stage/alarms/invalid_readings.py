@@ -6,6 +6,7 @@ Only the records of keys in alarm are searched. Read next: `measurements.py`, `s
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Any
 
 from headworks.model.alarms.rules import RuleSpec
@@ -30,6 +31,10 @@ class InvalidReadings:
         self._literals = set(re.findall(r"'([^']*)'", text))
         self._tests_quality = QUALITY in map(str.casefold, fields_in(text))
         self.needs_rating = self._tests_quality and not self._literals.isdisjoint({"bad", "uncertain"})
+
+    def all_rated(self, records: Sequence[Record]) -> Sequence[Record]:
+        """`rated` for each record, if the rule needs that."""
+        return list(map(self.rated, records)) if self.needs_rating else records
 
     def rated(self, record: Record) -> Record:
         """A record with `quality` as the device list shows it, unless the rule names the record's own spelling."""

@@ -42,9 +42,9 @@ class KeyTimes:
         """Returns 0 for a key without a current record."""
         return self.by_key.get(shortened(key), 0)
 
-    def next_due_at(self, key: bytes) -> int:
-        """See `KeyInterval`."""
-        return self._intervals.get(shortened(key), KeyInterval()).due_at
+    def interval(self, key: bytes) -> KeyInterval:
+        """Zeros for a key that reports often, or has reported only once."""
+        return self._intervals.get(shortened(key), KeyInterval())
 
     def late_keys(self, timed: TimedRecords) -> list[bytes]:
         """The subjects of the records that are older than the newest of their key."""

@@ -15,11 +15,12 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from headworks.model.alarms.rules import VIOLATIONS_MAX, Violation
+from headworks.model.alarms.alerts import Occurrence
+from headworks.model.alarms.rules import VIOLATIONS_MAX, Alarm, RuleSpec, Violation
 from headworks.model.signals.device_values import UNSET_BEFORE_MS
 from headworks.records.event_order import order_ms
 from headworks.signals.labels import label_candidates
-from headworks.stage.alarms.alarm_text import record_key_of, stored_name
+from headworks.stage.alarms.alarm_text import alarm_text, record_key_of, stored_name
 from headworks.stage.alarms.measurements import Measurement, Measurements
 from headworks.stage.alarms.subjects import UNTIMED, KeySubject, Subject
 from headworks.stage.alarms.verdicts import Verdict
@@ -30,6 +31,7 @@ from headworks.streams.log.record_batch import Record
 UNREPORTED_PREFIX = b"episode:"
 LABEL_CHARS_MAX = 1000  # of the fields of a record that are kept as possible labels
 UNREPORTED_MAX = 50_000
+LATE_S = 10.0  # a violation that had ended this long before the rule fired is reported as past
 UNKNOWN_DURATION = " (duration unknown, because the messages were queued during an outage)"
 UNCONFIRMED = " (unconfirmed value, which may be outdated)"
 FROM_HISTORY = " (earlier value, received after an outage)"
@@ -67,6 +69,26 @@ def begun_by(record: Record, exceeded: Measurement | None, at: float | None = No
         peak=exceeded.value,
         peak_at=at,
     )
+
+
+def ended(violation: Violation, wall_at: float, outcome: str) -> Violation:
+    """A violation with its end."""
+    if wall_at <= violation.since_at:  # the device's clock is frozen or was set back
+        wall_at = violation.since_at + max(0.0, time.time() - violation.raised_at)
+    return replace(violation, resolved_at=wall_at, outcome=outcome)
+
+
+def alarm_of(spec: RuleSpec, topic: str, name: str | None, subject: KeySubject, edition: int) -> Alarm:
+    """The alarm of a key, or of the whole topic if `name` is None."""
+    text = alarm_text(spec, topic, name, subject.sample)
+    if (violation := subject.violation) is None:
+        return Alarm(name or "", text)
+    if edition > 1:
+        text = violation.headline or text
+    ended_at = violation.resolved_at or inf
+    past_until_at = ended_at if violation.raised_at - ended_at >= LATE_S else 0.0
+    occurrence = Occurrence(violation.serial, violation.raised_at, edition > 1, violation.since_at, past_until_at)
+    return Alarm(name or "", text, occurrence, violation.record_key, violation.label_candidates)
 
 
 def _candidates(record: Record) -> dict[str, str]:

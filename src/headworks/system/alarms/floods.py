@@ -58,6 +58,7 @@ def _members_of(
                 about=alarm_id(rule, key),
                 text=f"rule {rule}: {detail.text}",
                 occurrence=detail.occurrence,
+                period=detail.occurrence.period if detail.occurrence else None,
                 labels=alarm_labels(state, labels_of, alarm_id(rule, key), detail),
             )
             for key, detail in details.get(rule_unit(rule), {}).items()

@@ -29,6 +29,7 @@ from headworks.system.health.sources.stages import StageTargets
 __all__ = ["RULE"]
 
 LABELS = "stage-labels"  # the prefix of IDs
+PAST = " (reported late, it has ended)"
 EVIDENCE_S_MAX = 2 * EVIDENCE_S
 
 
@@ -47,8 +48,11 @@ def rule_conditions(state: State, targets: StageTargets, labels_of: LabelSource 
             labels = alarm_labels(state, labels_of, id, alarm)
             since_at = alert.since_at if (alert := state.alerts.get(id)) else 0.0
             since_at = since_at or (alarm.occurrence.since_at if alarm.occurrence else 0.0)
-            text = f"rule {name}: {alarm.text}"
-            yield condition(id, text, occurrence=alarm.occurrence, labels=labels, since_at=round(since_at, 3))
+            period = alarm.occurrence.period if alarm.occurrence else None
+            text = f"rule {name}: {alarm.text}{PAST if period else ''}"
+            yield condition(
+                id, text, occurrence=alarm.occurrence, labels=labels, since_at=round(since_at, 3), period=period
+            )
         if alarms.more:
             text = f"rule {name}: further keys violate it, currently {alarms.more:,}"
             yield condition(others_id(name), text, recurred_at=alarms.newest_at)
@@ -69,7 +73,7 @@ def _last_known_alarms(state: State, targets: StageTargets) -> Iterator[Conditio
             yield Condition(
                 id, problem.text, "this is the last known state, because the rule is not running",
                 f"hw why {short(unit)}", (unit,), final=True, kind=Kind.RULE, since_at=alert.since_at,
-                severity=problem.severity, labels=problem.labels, occurrence=problem.occurrence,
+                severity=problem.severity, labels=problem.labels, occurrence=problem.occurrence, period=problem.period,
             )  # fmt: skip
 
 

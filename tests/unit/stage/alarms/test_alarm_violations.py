@@ -11,6 +11,7 @@ from random import Random
 import msgspec
 import pytest
 
+from headworks.model.alarms.alerts import Alert, Problem
 from headworks.model.alarms.rules import KeysToRetire, RuleSpec
 from headworks.records.sql.predicates import Predicate
 from headworks.stage.alarms import alarm_reports, violations
@@ -234,3 +235,17 @@ def test_the_comparisons_of_a_condition_agree_with_sqlite():
             for item in (predicate.comparisons[number] for number in true if predicate.comparisons[number].direction):
                 assert value(f"({item.reading}) {'>=' if item.direction > 0 else '<='} ({item.limit})", row), item
             assert Predicate(condition[: random.randrange(len(condition))]).comparisons, "also for invalid SQL"
+
+
+def test_a_violation_that_had_ended_before_the_rule_found_it_has_its_period():
+    rule = Rule(when="c > 90")
+    rule.send({"c": 99}, {"c": 40})
+    past = rule.rule.alarms.listed[0].occurrence
+    assert past.period == (START, START + 1)
+    rule.sent = int(time.time()) - START - 1
+    rule.send({"c": 99}, {"c": 40})
+    brief = rule.rule.alarms.listed[0].occurrence
+    assert brief.period is None
+    alert = Alert(Problem("rule:r:p", "", occurrence=past, period=past.period), START, past.at, past.at)
+    alert = alert.recurred(Problem("rule:r:p", "", occurrence=brief), time.time())
+    assert (alert.since_at, alert.problem.period) == (brief.since_at, None)

@@ -225,4 +225,4 @@ def test_times_of_a_batch_equal_those_of_single_records() -> None:
                 for times in (batched, single):
                     times.set_back(b"a", now_ms - 100_000)
             assert batched.by_key == single.by_key
-            assert list(map(batched.next_due_at, keys)) == list(map(single.next_due_at, keys))
+            assert list(map(batched.interval, keys)) == list(map(single.interval, keys))
