@@ -194,5 +194,6 @@ def test_values_are_deleted_with_their_device_or_the_setting():
 
 
 def test_the_setting_reaches_the_rule(tmp_path):
-    text = "topics: {readings: {}}\nalerts: {rules: {r: {topic: readings, when: a * b > 1, hold_fields: true}}}\n"
+    rules = "{r: {topic: readings, when: a * b > 1, hold_fields: true}}"
+    text = f"platform: plant\ntopics: {{readings: {{}}}}\nalerts: {{rules: {rules}}}\n"
     assert loaded_from(tmp_path, text).spec.units["main/alert-r"].stage.rule.hold_fields
