@@ -63,8 +63,28 @@ def check_contents(here: Site) -> None:
     for topic, records in EXPECTED["topics"].items():
         assert_kept(records, values(broker(here), topic))
     for command in EXPECTED["commands"]:
-        if command["arguments"] != ["alert", "ls"]:  # that needs the running rule
-            assert_kept(command["result"], response(here, *command["arguments"]))
+        arguments, released = command["arguments"], command["result"]
+        if arguments[0] == "report":
+            released = with_coarse_notes(released)
+        if arguments != ["alert", "ls"]:  # that needs the running rule
+            assert_kept(released, response(here, *arguments))
+
+
+def with_coarse_notes(report: dict[str, Any]) -> dict[str, Any]:
+    """The meters are read once a day, so their increase per day is an estimate. 0.5.0 has the same values, unmarked."""
+
+    def noted(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        return [row if row["kwh"] is None else row | {"notes": "kwh: readings too far apart"} for row in rows]
+
+    warning = (
+        "a counter's readings are too far apart for the periods, shifts or bands in 6 of 8 rows, "
+        "so its increase is an estimate"
+    )
+    return report | {
+        "rows": noted(report["rows"]),
+        "totals": noted(report["totals"]),
+        "warnings": [*report["warnings"], warning],
+    }
 
 
 def check_continuation(here: Site) -> None:
