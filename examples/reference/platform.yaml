@@ -128,7 +128,7 @@ alerts:                         # lasting problems raise alerts
   failed_after: 0s              # delay for a failed unit, which is not retried
   remind: 2h                    # repeats until the alert is resolved or acknowledged
   rules:                        # alerts on data, for each key
-    hot: {topic: levels, when: celsius > 90, for: 1m, until: celsius < 85, severity: critical, message: "{key} is at {celsius} °C"}
+    hot: {topic: levels, when: celsius > 90, for: 1m, until: celsius < 85, hold_fields: false, severity: critical, message: "{key} is at {celsius} °C"}
     silent: {topic: levels, key: "tank-*", labels: "!spare", by: sensor, silent_for: 10m, forget_after: 30d, node: null}   # `node`: in apps
 
 zone: UTC                       # default time zone for units
