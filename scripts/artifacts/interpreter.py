@@ -22,12 +22,12 @@ from headworks.config.recipes.architecture import SUBDIRS
 from headworks.foundation.outbound import DIRECT
 from headworks.operations.services.conda import CondaChannel, PackageRecord, configured_source, download_file, is_intact
 
-VERSION = "3.13"
+VERSION = "3.15"
 LOCK = Path(__file__).with_name("python.json")
 EXECUTABLE = f"bin/python{VERSION}"
 STDLIB = f"lib/python{VERSION}"
 # GNU Readline is omitted because of its licence, and Tk because it needs X11.
-PACKAGES = "python bzip2 libexpat libffi liblzma libmpdec libsqlite libuuid libzlib ncurses openssl"
+PACKAGES = "python bzip2 libexpat libffi liblzma libmpdec libsqlite libuuid libzlib ncurses openssl zstd"
 # Some builds of SQLite link ICU, which takes 40 MB and needs a newer libstdc++ than Debian 12 has.
 SQLITE_WITHOUT_ICU = {"aarch64": "libsqlite=3.52.0=h022381a_0"}
 OMITTED = (

@@ -156,7 +156,7 @@ def fetch_go_program(module: str, source: Path) -> Path | None:
     folder = CACHE / module.replace("/", "-")
     folder.mkdir(parents=True, exist_ok=True)
     if not (folder / "go.mod").exists():
-        (folder / "go.mod").write_text("module program\n\ngo 1.21\n")
+        (folder / "go.mod").write_text("module program\n\ngo 1.27\n")
     if not _fetched(folder, ["go", "get", module]):
         return None
     shutil.copy(source, folder)
@@ -176,5 +176,5 @@ def _franz_go() -> Path | None:
     folder = CACHE / FRANZ_GO[0].replace("/", "-")
     folder.mkdir(parents=True, exist_ok=True)
     if not (folder / "go.mod").exists():
-        (folder / "go.mod").write_text("module journey\n\ngo 1.21\n")
+        (folder / "go.mod").write_text("module journey\n\ngo 1.27\n")
     return folder if _fetched(folder, ["go", "get", *FRANZ_GO]) else None

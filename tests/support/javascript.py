@@ -15,7 +15,7 @@ from pathlib import Path
 from support.foreign_clients import fetch_node_package
 from support.tidy import ROOT
 
-TOOLS = {"biome": "@biomejs/biome@2.6.12", "tsc": "typescript@7.1.2"}
+TOOLS = {"biome": "@biomejs/biome@2.6.13", "tsc": "typescript@7.1.2"}
 
 
 def tool(name: str) -> Path:

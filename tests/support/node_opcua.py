@@ -13,7 +13,7 @@ from support.foreign_clients import fetch_node_package
 from support.ports import free_port
 from support.waiting import wait_for
 
-PACKAGE = "node-opcua@2.182.2"  # runs on Node.js 20
+PACKAGE = "node-opcua@2.193.0"
 CERTIFICATE = "server/own/certs/certificate.pem"  # within the server's directory
 
 
