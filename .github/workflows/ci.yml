@@ -48,7 +48,7 @@ jobs:
       matrix:
         part: ${{ fromJSON(needs.plan.outputs.parts) }}
     container:
-      image: debian:12
+      image: debian:12  # with the oldest supported Python
       # Tests mount file systems and start systemd in namespaces. `--init` reaps the processes that they orphan.
       options: --privileged --init
     steps:
@@ -104,7 +104,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.12"
+          python-version-file: .python-version
       - run: python -m pip install -c constraints.txt ".[modbus,query]" pytest pytest-timeout
       - name: Run the contracts of the seam and the boot process
         run: python -m pytest --noconftest tests/contracts/native

@@ -13,7 +13,7 @@ from playwright.sync_api import Page
 
 from support.foreign_clients import fetch_node_package
 
-PACKAGE = "axe-core@4.14.1"
+PACKAGE = "axe-core@4.14.2"
 FIND = """async () => {
   const runOnly = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa"];
   const found = await axe.run(document, { runOnly, resultTypes: ["violations"] });

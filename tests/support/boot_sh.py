@@ -6,7 +6,6 @@ import json
 import re
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
@@ -18,7 +17,7 @@ from support.debian_machines import Machine, debian_machines, only_443, plain_ma
 from support.debian_programs import fetched
 from support.tidy import ROOT
 from support.waiting import wait_for
-from support.wheels import wheels
+from support.wheels import debian_wheels
 
 NGINX = "nginx", "nginx-common", "libnginx-mod-stream"
 INSTALLATION = (ROOT / "docs/installation.md").read_text()
@@ -53,13 +52,10 @@ server.serve_forever()
 
 def build_kit(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The offline installation kit."""
-    python = subprocess.run(["/usr/bin/python3", "-V"], capture_output=True, text=True, check=False).stdout.split()
-    if python[-1:] == [] or python[-1].split(".")[:2] != [str(part) for part in sys.version_info[:2]]:
-        pytest.skip("the Python of this machine is another than that of the tests")
     folder = tmp_path_factory.mktemp("kit") / "kit"
     folder.mkdir()
     shutil.copy(ROOT / "boot.sh", folder)
-    wheels(folder / "wheels", EXTRAS)
+    debian_wheels(folder / "wheels", [f".[{','.join(EXTRAS)}]"])
     shutil.copytree(fetched(*NGINX), folder / "debs")
     return folder
 

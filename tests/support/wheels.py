@@ -1,7 +1,4 @@
-"""A wheelhouse with Headworks and its dependencies, as used for offline installation.
-
-The packages are repacked from the test environment, so nothing is downloaded.
-"""
+"""Wheelhouses with Headworks and its dependencies, as used for offline installation, and tiny packages."""
 
 from __future__ import annotations
 
@@ -12,44 +9,47 @@ import zipfile
 from collections.abc import Iterable
 from importlib.metadata import Distribution, distribution
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from packaging.requirements import Requirement
 
 from support.tidy import ROOT
 
 PURE_WHEEL = "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
-OLDEST_PATCH = f"{sys.version_info.major}.{sys.version_info.minor}.0"  # that of Debian may need more packages than ours
 
 
-def wheels(folder: Path, extras: Iterable[str] = (), packages: Iterable[str] = ()) -> None:
-    """Create a wheelhouse, including these extras and additional requirements."""
+def wheels(folder: Path, packages: Iterable[str]) -> None:
+    """Repack Headworks, its dependencies and these requirements from the test environment, without downloads."""
     folder.mkdir()
     build = ["wheel", "--quiet", "--no-deps", "--no-build-isolation", "--wheel-dir", str(folder), str(ROOT)]
     subprocess.run([sys.executable, "-m", "pip", *build], check=True)
     distributions: dict[str, Distribution] = {}
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    for requirements in (project["dependencies"], *(project["optional-dependencies"][extra] for extra in extras)):
-        _add(requirements, distributions)
-    _add(packages, distributions)
+    _add([*project["dependencies"], *packages], distributions)
     for package in distributions.values():
         _pack(package, folder)
+
+
+def debian_wheels(folder: Path, requirements: Iterable[str]) -> None:
+    """Download or build the locked wheels for the distribution's Python, which may differ from that of the tests."""
+    with TemporaryDirectory() as environment:
+        subprocess.run(["/usr/bin/python3", "-m", "venv", environment], check=True)
+        command = [f"{environment}/bin/pip", "wheel", "--quiet", "--use-pep517", "-c", "constraints.txt"]
+        subprocess.run([*command, "--wheel-dir", folder, *requirements], cwd=ROOT, check=True)
 
 
 def package_index(folder: Path, extras: Iterable[str]) -> None:
     """Create a directory with the packages needed to install a clone: dependencies and the build backend."""
-    wheels(folder, extras)
+    backend = tomllib.loads((ROOT / "pyproject.toml").read_text())["build-system"]["requires"]
+    debian_wheels(folder, [f".[{','.join(extras)}]", *backend])
     next(folder.glob("headworks-*")).unlink()
-    distributions: dict[str, Distribution] = {}
-    _add(tomllib.loads((ROOT / "pyproject.toml").read_text())["build-system"]["requires"], distributions)
-    for package in distributions.values():
-        _pack(package, folder)
 
 
 def _add(requirements: Iterable[str], found: dict[str, Distribution], extras: Iterable[str] = ()) -> None:
     """Add the transitive dependencies."""
     for required in map(Requirement, requirements):
         name = required.name.lower()
-        places = [{"extra": extra, "python_full_version": OLDEST_PATCH} for extra in ("", *extras)]
+        places = [{"extra": extra} for extra in ("", *extras)]
         applies = required.marker is None or any(required.marker.evaluate(location) for location in places)
         if name not in found and applies:
             found[name] = distribution(name)

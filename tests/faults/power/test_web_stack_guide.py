@@ -43,7 +43,7 @@ class GuideUser:
         box.home = box.disk / ".headworks/webstack"
         os.chown(box.disk, NOBODY, NOBODY)
         index, venv = box.root / "wheels", box.root / "venv"
-        wheels(index, packages=(EXAMPLE / "shop/requirements.txt").read_text().split())
+        wheels(index, (EXAMPLE / "shop/requirements.txt").read_text().split())
         subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
         pip = [sys.executable, "-m", "pip", "--python", venv / "bin/python"]
         subprocess.run([*pip, "install", "-q", "--no-index", "-f", index, "headworks"], check=True)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 import textwrap
 from pathlib import Path
 
@@ -129,6 +130,17 @@ def test_the_distributions_python_is_preferred_unless_another_is_chosen(clone: P
     env = {"PATH": f"{clone}:/usr/bin:/bin", "PYTHON": other.name if chosen else ""}
     done = subprocess.run([clone / "hw"], env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert f"creating .venv with {other.name if chosen else '/usr/bin/python3'} " in done.stderr
+
+
+@pytest.mark.parametrize("extra", ["test", "modbus"])
+def test_only_the_tests_prefer_the_python_of_the_version_file(clone: Path, extra: str) -> None:
+    (clone / ".python-version").write_text("3.99\n")
+    (clone / "python3.99").symlink_to(sys.executable)
+    (clone / ".venv").touch()  # so that no time goes into making it
+    command, env = [clone / "scripts/environment", extra], {"PATH": f"{clone}:/usr/bin:/bin"}
+    done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    expected = Path(sys.executable).resolve() if extra == "test" else "/usr/bin/python3"
+    assert f"creating .venv with {expected} " in done.stderr
 
 
 @pytest.mark.parametrize(

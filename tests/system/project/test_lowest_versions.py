@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 import tomllib
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from packaging.requirements import Requirement
 
 from headworks.operations.self_update.packages import DEVELOPMENT_EXTRAS
 from nightly import SIZES
+from support.pythons import SUPPORTED, interpreter
 
 ROOT = Path(__file__).parents[3]
 # Every module is imported, records are packed by all codecs, commands and programs use the API and the channel.
@@ -37,8 +37,8 @@ def test_every_dependency_has_a_minimum() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
-@pytest.mark.skipif(sys.version_info >= (3, 12), reason="the lowest versions have no packages for newer Pythons")
 def test_the_lowest_versions_work(tmp_path: Path) -> None:
+    """They have wheels only for the oldest Python."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     python = str(tmp_path / "env/bin/python")
     env = {name: value for name, value in os.environ.items() if name not in SIZES}
@@ -47,7 +47,7 @@ def test_the_lowest_versions_work(tmp_path: Path) -> None:
     install = [python, "-m", "pip", "install", "-q", "--no-compile", "-e"]  # few modules are ever imported
     extras = ",".join(project["optional-dependencies"].keys() - DEVELOPMENT_EXTRAS)
     for command in (
-        [sys.executable, "-m", "venv", str(tmp_path / "env")],
+        [interpreter(SUPPORTED[0], tmp_path / "python"), "-m", "venv", str(tmp_path / "env")],
         [*install, f"{ROOT}[modbus,test]", "-c", "constraints.txt"],  # separately: tools would raise the minimums
         [*install, f"{ROOT}[{extras}]", *map(lowest, project["dependencies"])],
         [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", *SUITES],

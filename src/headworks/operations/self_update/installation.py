@@ -1,6 +1,6 @@
 """The directory that bundles are installed into.
 
-    python/3.13               a link to the interpreter's current build, `3.13-BUILD`
+    python/3.15               a link to the interpreter's current build, `3.15-BUILD`
     versions/0.3.0+CHECKSUM   the virtual environment of one bundle
     current                   a link to the version that `hw` runs
 
