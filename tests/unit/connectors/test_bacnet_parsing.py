@@ -10,7 +10,7 @@ import pytest
 from headworks.config.reading.diagnostics import ConfigError
 from headworks.connector_api.lists.device_lists import unpack
 from headworks.connectors.bacnet.objects import ObjectId, parse_point
-from headworks.connectors.bacnet.runtime.messages import Property, Reference, Response, decode
+from headworks.connectors.bacnet.runtime.messages import Property, Reference, Response, decode, unit_text
 from headworks.connectors.bacnet.runtime.source import ReportedUnits
 from headworks.model.stage.specs import StageSpec
 from support.config import loaded_from
@@ -80,6 +80,10 @@ def test_devices_that_disagree_keep_their_own_units() -> None:
     for device, unit in {"a": "°C", "b": "°F", "c": "°C", "d": ""}.items():
         reported.update(device, {"air": unit, "fan": "%"})
     assert units == {"a.air": "°C", "b.air": "°F", "c.air": "K", "d.air": "", "fan": "%"}
+
+
+def test_units_keep_the_names_of_earlier_releases() -> None:
+    assert [unit_text(number) for number in (234, 190, 181)] == ["pH", "micro siemens", "degrees kelvin per hour"]
 
 
 def test_a_damaged_datagram_raises_nothing() -> None:

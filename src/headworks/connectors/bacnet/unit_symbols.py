@@ -14,3 +14,22 @@ UNIT_SYMBOLS = {
     165: "m³/min", 199: "dB", 203: "varh", 204: "kvarh", 205: "Mvarh", 218: "mg/m³", 219: "µg/m³", 232: "dB(A)",
     239: "VAh", 240: "kVAh",
 }  # fmt: skip
+
+# bacpypes3 0.2 spells these differently. The unit of an existing signal must not change with the library.
+UNIT_NAMES = {
+    127: "joules per degree kelvin",
+    128: "joules per kilogram degree kelvin",
+    141: "watts per square meter degree kelvin",
+    151: "kilojoules per degree kelvin",
+    152: "megajoules per degree kelvin",
+    176: "volts per degree kelvin",
+    181: "degrees kelvin per hour",
+    182: "degrees kelvin per minute",
+    189: "watts per meter per degree kelvin",
+    190: "micro siemens",
+    234: "pH",
+    236: "minutes per degree kelvin",
+    237: "ohm meter per square meter",
+    245: "volts square hours",
+    247: "joules per hours",
+}

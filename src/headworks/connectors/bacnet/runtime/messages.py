@@ -21,7 +21,7 @@ from bacpypes3.primitivedata import ClosingTag, ContextTag, OpeningTag, Tag, Tag
 from headworks.connector_api.float32 import float32_text
 from headworks.connectors.bacnet.objects import FLAGS, ObjectId
 from headworks.connectors.bacnet.options import Station
-from headworks.connectors.bacnet.unit_symbols import UNIT_SYMBOLS
+from headworks.connectors.bacnet.unit_symbols import UNIT_NAMES, UNIT_SYMBOLS
 
 DEVICE = 8  # the object type
 _HEADER = struct.Struct(">BBH")  # BACnet/IP, the function, and the length of the datagram
@@ -160,7 +160,7 @@ def unit_text(content: Content) -> str:
     """The symbol or the name of a unit. Empty if there is none, or if it is proprietary."""
     if type(content) is not int:
         return ""
-    name = _words(EngineeringUnits, content)
+    name = UNIT_NAMES.get(content) or _words(EngineeringUnits, content)
     return UNIT_SYMBOLS.get(content, "" if name.isdigit() else name)
 
 
