@@ -18,6 +18,8 @@ from typing import Any, BinaryIO
 
 from pymodbus.client import ModbusTcpClient
 
+ModbusTcpClient._run_async = False  # the default starts a thread for each client, which would inflate the baseline
+
 WINDOW_S = 10
 TABLES = """
 create table readings (n bigint, sensor text, sent float8, fahrenheit float8);

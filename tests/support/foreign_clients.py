@@ -99,11 +99,11 @@ def fetch_node_package(package: str) -> Path | None:
     return folder if is_there else None
 
 
-def fetch_python_package(requirement: str) -> Path | None:
+def fetch_python_package(requirement: str, *options: str) -> Path | None:
     """Install a package apart from the tests' environment, and return the directory for `PYTHONPATH`."""
     folder = CACHE / f"{requirement.replace('==', '-')}-{sys.implementation.cache_tag}"
-    is_there = _fetched(folder, [sys.executable, "-m", "pip", "install", "--quiet", "--target", ".", requirement])
-    return folder if is_there else None
+    command = [sys.executable, "-m", "pip", "install", "--quiet", "--target", ".", *options, requirement]
+    return folder if _fetched(folder, command) else None
 
 
 def _on_node(package: str, program: str) -> Journey | None:

@@ -89,14 +89,15 @@ def test_polls_continue_between_commits_and_a_stop_commits_them() -> None:
         wait_for(lambda: stored() > 3)
 
 
-def test_devices_share_a_serial_line(tmp_path: Path) -> None:
+@pytest.mark.parametrize("framing", ["ascii", "rtu"])
+def test_devices_share_a_serial_line(tmp_path: Path, framing: str) -> None:
     def poll(unit: int) -> None:
-        address = f"modbus:{tmp_path}/tty?timeout=10s&framing=ascii&unit={unit}"
+        address = f"modbus:{tmp_path}/tty?timeout=10s&framing={framing}&unit={unit}"
         with device(address, id="input 10 uint16", raw="holding 2 uint16") as meter:
             for _ in range(20):
                 assert meter.values() == [{"id": unit, "raw": HOLDING[2], "quality": "good"}]
 
-    with modbus_server(tmp_path / "tty", "ascii"), ThreadPoolExecutor() as pool:
+    with modbus_server(tmp_path / "tty", framing), ThreadPoolExecutor() as pool:
         list(pool.map(poll, (1, 2, 1)))
 
 

@@ -20,7 +20,7 @@ from headworks.unit.outbox import Outbox
 from support.polling import SteppedSource
 from support.waiting import wait_for
 
-Response = list[int] | int | None  # registers, an exception code, or silence
+Response = list[int] | int | bytes | None  # registers, an exception code, a raw PDU, or silence
 
 
 class Device(socketserver.ThreadingTCPServer):
@@ -44,6 +44,8 @@ class _Connection(socketserver.StreamRequestHandler):
             self.server.requests.append(addresses := range(start, start + size))
             if isinstance(response := self.server.respond(unit, addresses), int):
                 body = bytes([function | 0x80, response])
+            elif isinstance(response, bytes):
+                body = response
             elif response is not None:
                 body = struct.pack(f">2B{size}H", function, 2 * size, *response)
             else:
@@ -122,6 +124,18 @@ def test_an_outage_does_not_split_a_request(connect: Connect, failure: int) -> N
     poll(source)
     device.requests.clear()
     assert poll(source)[0]["quality"] == "good" and device.requests == [range(40079, 40083)]
+
+
+def test_a_padded_response_is_read(connect: Connect) -> None:
+    _, source = connect(lambda *_: bytes.fromhex("03 02 0007 0000"), "?", a="holding 0 uint16")
+    assert poll(source) == [{"a": 7, "quality": "good"}]
+
+
+@pytest.mark.parametrize("response", ["03 03 000700", "03 04 0007", "04 04 00070008", "83"])
+def test_a_malformed_response_is_not_an_illegal_address(connect: Connect, response: str) -> None:
+    device, source = connect(lambda *_: bytes.fromhex(response), "?", a="holding 0 uint16", b="holding 1 uint16")
+    assert poll(source)[0]["quality"] == "bad" and "the response does not match the request" in source.warning
+    assert set(device.requests) == {range(2)}
 
 
 def test_the_units_of_a_gateway_share_a_connection_and_fail_alone(connect: Connect) -> None:

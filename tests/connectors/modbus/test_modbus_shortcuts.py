@@ -10,11 +10,12 @@ from typing import Any
 from hypothesis import example, given
 from hypothesis import strategies as st
 from pymodbus.framer import FramerSocket
-from pymodbus.pdu import DecodePDU, register_message
+from pymodbus.pdu.data_message import PDUreadCoils, PDUreadHoldingRegisters, PDUreadInputRegisters
 
 from headworks.connector_api.polling.driver import Point
 from headworks.connector_api.polling.fields import PolledField
 from headworks.connectors.modbus.fields import ORDERS, ScaledField, decoder_of, parse_field
+from headworks.connectors.modbus.runtime.link import values_of
 from headworks.connectors.modbus.runtime.tcp_link import ResponseTimer, registers_in, request_frame, response_head
 from headworks.connectors.modbus.runtime.unit import ModbusUnit
 
@@ -71,8 +72,8 @@ def test_a_poll_has_the_results_of_the_decoder() -> None:
 
 @given(st.lists(st.integers(0, 0xFFFF), min_size=1, max_size=125), st.integers(1, 0xFFFF), st.integers(0, 255))
 def test_only_the_exact_response_bypasses_pymodbus(registers: list[int], transaction: int, unit: int) -> None:
-    response = register_message.ReadInputRegistersResponse(registers=registers, dev_id=unit, transaction_id=transaction)
-    frame = FramerSocket(DecodePDU(True)).buildFrame(response)
+    response = PDUreadInputRegisters(False, unit, registers=registers, transaction_id=transaction)
+    frame = FramerSocket(True, None).buildFrame(response)
     head = response_head(transaction, unit, response.function_code, len(registers))
     assert registers_in(frame, head) == registers
     changed = [frame[:at] + bytes([frame[at] ^ 1]) + frame[at + 1 :] for at in range(len(head))]
@@ -81,10 +82,16 @@ def test_only_the_exact_response_bypasses_pymodbus(registers: list[int], transac
 
 @given(st.integers(0, 0xFFFF), st.integers(1, 125), st.integers(1, 0xFFFF), st.integers(0, 255))
 def test_a_request_equals_that_of_pymodbus(start: int, count: int, transaction: int, unit: int) -> None:
-    for kind in (register_message.ReadHoldingRegistersRequest, register_message.ReadInputRegistersRequest):
-        request = kind(address=start, count=count, dev_id=unit, transaction_id=transaction)
-        expected = FramerSocket(DecodePDU(False)).buildFrame(request)
+    for kind in (PDUreadHoldingRegisters, PDUreadInputRegisters):
+        request = kind(True, unit, address=start, count=count, transaction_id=transaction)
+        expected = FramerSocket(False, None).buildFrame(request)
         assert request_frame(transaction, unit, kind.function_code, start, count) == expected
+
+
+@given(st.lists(st.booleans(), min_size=1, max_size=100))
+def test_bits_equal_those_of_pymodbus(bits: list[bool]) -> None:
+    response = PDUreadCoils(False, 1, bits=bits).to_bytes()[1:]
+    assert values_of(response, 1, "coil", len(bits)) == bits
 
 
 def test_a_shared_timer_fails_each_response_after_its_own_timeout() -> None:

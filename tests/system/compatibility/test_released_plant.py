@@ -34,7 +34,10 @@ FIRST_WITH_LISTS = "0.4.0"
 def platforms_of(releases: list[str], directory: Path) -> Iterator[list[Platform]]:
     """One platform for each of these releases and one for the working tree, oldest first."""
     with ExitStack() as stack:
-        sites = {version: released_site(version, RELEASES[version], directory / version) for version in releases}
+        sites = {
+            version: released_site(version, RELEASES[version], directory / version, reads_devices=True)
+            for version in releases
+        }
         platforms = []
         for version, context in (sites | {NEXT: site()}).items():
             receiver = stack.enter_context(http_server())

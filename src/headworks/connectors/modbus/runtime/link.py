@@ -1,16 +1,23 @@
-"""The interface of the two Modbus transports, and the interpretation of their responses."""
+"""The interface of the two Modbus transports, and the encoding of their requests and responses.
+
+pymodbus only adds and removes the framing. Its decoders reject a padded response, and turn a malformed one into
+exception 3, which would be indistinguishable from a device's refusal of the addresses.
+"""
 
 from __future__ import annotations
 
+import struct
 from typing import Any, Protocol
 
 from headworks.connector_api.polling.driver import Device, DeviceUnavailable
 from headworks.connectors.modbus.fields import BIT_TABLES
 from headworks.errors import Refused
 
-_FUNCTION_CODES = {"coil": 1, "discrete": 2, "holding": 3, "input": 4}
+FUNCTION_CODES = {"coil": 1, "discrete": 2, "holding": 3, "input": 4}
 _EXCEPTIONS = {1: "illegal function", 2: "illegal address", 3: "illegal value", 4: "device failure", 6: "device busy"}
 _GATEWAY_EXCEPTIONS = (10, 11)
+_EXCEPTION_FLAG = 0x80  # in the function code
+_REQUEST = struct.Struct(">BBHH")  # unit, function code, address and count
 
 
 class IllegalAddress(Refused):
@@ -32,15 +39,45 @@ class ModbusLink(Protocol):
         """Disconnect for good."""
 
 
-def values_of(response: Any, unit: int, table: str, count: int) -> list[int]:
-    """The registers or bits in a response of pymodbus. Raises as `ModbusLink.read` does."""
-    if response.isError():
-        if (code := response.exception_code) in _GATEWAY_EXCEPTIONS:
+def read_request(unit: int, table: str, start: int, count: int) -> bytes:
+    """A request without its framing."""
+    return _REQUEST.pack(unit, FUNCTION_CODES[table], start, count)
+
+
+def next_response(framer: Any, received: bytes, unit: int, transaction: int) -> tuple[int, bytes | None]:
+    """The number of consumed bytes, and the function code and data of the response, once it is complete.
+
+    Frames of other units and transactions are skipped. Unit 0 accepts any sender, and transaction 0 means none.
+    """
+    consumed = 0
+    while consumed < len(received):
+        size_bytes, sender, sender_transaction, frame = framer.intern_decode(received[consumed:])
+        consumed += size_bytes
+        if not size_bytes or not frame:
+            break
+        if unit in (0, sender) and sender_transaction in (0, transaction):
+            return consumed, frame[1:]
+    return consumed, None
+
+
+def is_exception(response: bytes) -> bool:
+    """Whether a response has an exception code."""
+    return len(response) >= 2 and response[0] > _EXCEPTION_FLAG
+
+
+def values_of(response: bytes, unit: int, table: str, count: int) -> list[int]:
+    """The registers or bits in a result of `next_response`. Raises as `ModbusLink.read` does."""
+    if is_exception(response):
+        if (code := response[1]) in _GATEWAY_EXCEPTIONS:
             raise DeviceUnavailable(f"the gateway cannot reach unit {unit} (exception {code})")
         raise (IllegalAddress if code in (2, 3) else Refused)(
             f"{_EXCEPTIONS.get(code, 'request rejected')} (exception {code})"
         )
-    values, expected = (response.bits, -(-count // 8) * 8) if table in BIT_TABLES else (response.registers, count)
-    if response.function_code != _FUNCTION_CODES[table] or len(values) != expected:
-        raise DeviceUnavailable("the response does not match the request")
-    return list(map(int, values[:count]))
+    if len(response) >= 2 and response[0] == FUNCTION_CODES[table]:
+        size_bytes, data = response[1], response[2:]
+        if table in BIT_TABLES:
+            if len(data) == (count + 7) // 8:
+                return [data[bit // 8] >> bit % 8 & 1 for bit in range(count)]
+        elif size_bytes // 2 == count and size_bytes <= len(data):
+            return list(struct.unpack_from(f">{count}H", data))
+    raise DeviceUnavailable("the response does not match the request")

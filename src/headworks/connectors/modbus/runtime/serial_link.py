@@ -15,21 +15,15 @@ from typing import Any
 
 from pymodbus import FramerType
 from pymodbus.client import ModbusSerialClient
-from pymodbus.exceptions import ConnectionException, ModbusException
+from pymodbus.exceptions import ConnectionException
 
 from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
 from headworks.connector_api.serial_ports import serial_settings
-from headworks.connectors.modbus.runtime.link import values_of
+from headworks.connectors.modbus.runtime.link import is_exception, next_response, read_request, values_of
 from headworks.native.devices import SerialSettingsError, is_port_busy
 
 LOCK_WAIT_S_MAX = 30.0
 LOCK_RETRY_S = 0.01
-_METHODS = {
-    "coil": "read_coils",
-    "discrete": "read_discrete_inputs",
-    "holding": "read_holding_registers",
-    "input": "read_input_registers",
-}
 
 
 class SerialLink:
@@ -63,26 +57,38 @@ class SerialLink:
             response = self._request(unit, table, start, count)
             return values_of(response, unit, table, count)
         except DeviceUnavailable:
-            if response is None or not response.isError():
+            if response is None or not is_exception(response):
                 self._closed.wait(self.drain_s)  # a late response would pass for the response to the next request
             raise
 
-    def _request(self, unit: int, table: str, start: int, count: int) -> Any:
+    def _request(self, unit: int, table: str, start: int, count: int) -> bytes:
         self._closed.wait(self._ready_at - time.monotonic())
         try:
             if self._client is None:
                 self._client = self._open_port()
                 self._closed.wait(self._options["connect_delay"])
-            return getattr(self._client, _METHODS[table])(start, count=count, device_id=unit)
+            return self._exchange(read_request(unit, table, start, count), unit)
         except ConnectionException as error:
             raise DeviceUnavailable("the connection was closed") from error
         except (OSError, SerialSettingsError, ValueError) as error:
             failure = NoConnection if self._client is None else DeviceUnavailable
             raise failure(getattr(error, "strerror", None) or str(error)) from error
-        except ModbusException as error:
-            raise DeviceUnavailable(f"no valid response from unit {unit} within {self._timeout_s:g}s") from error
         finally:
             self._ready_at = time.monotonic() + self._options["delay"]
+
+    def _exchange(self, request: bytes, unit: int) -> bytes:
+        client, received = self._client, b""
+        client.send(client.framer.intern_encode(request, 0))
+        deadline = time.monotonic() + self._timeout_s
+        while chunk := client.recv(None):
+            received += chunk
+            consumed, response = next_response(client.framer, received, unit, 0)
+            if response is not None:
+                return response
+            if time.monotonic() >= deadline:
+                break
+            received = received[consumed:]
+        raise DeviceUnavailable(f"no valid response from unit {unit} within {self._timeout_s:g}s")
 
     def _unlock(self) -> None:
         client, self._client = self._client, None
@@ -96,7 +102,7 @@ class SerialLink:
 
         options = self._options
         settings: dict[str, Any] = serial_settings(options) | {"timeout": self._timeout_s}
-        client = ModbusSerialClient(self._path, framer=FramerType(options["framing"] or "rtu"), retries=0, **settings)
+        client = ModbusSerialClient(self._path, framer=FramerType(options["framing"] or "rtu"), **settings)
         deadline = time.monotonic() + LOCK_WAIT_S_MAX
         while not client.socket:
             try:

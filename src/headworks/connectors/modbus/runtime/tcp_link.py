@@ -1,4 +1,4 @@
-"""A non-blocking Modbus connection to one host. pymodbus encodes and decodes all but the usual frames."""
+"""A non-blocking Modbus connection to one host. pymodbus frames all but the usual requests and responses."""
 
 from __future__ import annotations
 
@@ -9,24 +9,23 @@ import time
 from math import inf
 from typing import Any
 
-from pymodbus.exceptions import ModbusException
-from pymodbus.framer import FRAMER_NAME_TO_CLASS, FramerType
-from pymodbus.pdu import DecodePDU, bit_message, register_message
+from pymodbus import FramerType
+from pymodbus.framer import FRAMER_NAME_TO_CLASS
 
 from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
 from headworks.connectors.modbus.fields import BIT_TABLES
-from headworks.connectors.modbus.runtime.link import values_of
+from headworks.connectors.modbus.runtime.link import (
+    FUNCTION_CODES,
+    is_exception,
+    next_response,
+    read_request,
+    values_of,
+)
 from headworks.native.devices import high_socket
 from headworks.stage.polling.line_session import os_error_text
 
 RESPONSE_BYTES_MAX = 2048  # the longest frame has 513
 TIMER_STEP_S = 0.002  # the timeouts of many devices expire together
-_REQUESTS: dict[str, Any] = {
-    "coil": bit_message.ReadCoilsRequest,
-    "discrete": bit_message.ReadDiscreteInputsRequest,
-    "holding": register_message.ReadHoldingRegistersRequest,
-    "input": register_message.ReadInputRegistersRequest,
-}
 _REQUEST = struct.Struct(">HHHBBHH")  # transaction, protocol, length, unit, function code, address and count
 _RESPONSE_HEAD = struct.Struct(">HHHBBB")  # transaction, protocol, length, unit, function code and byte count
 
@@ -79,11 +78,11 @@ class TcpLink:
         framing = FramerType(device.options["framing"] or "socket")
         self.drain_s = 0.0 if framing == FramerType.SOCKET else device.timeout_s
         self._has_tcp_framing = framing == FramerType.SOCKET
-        self._framer = FRAMER_NAME_TO_CLASS[framing](DecodePDU(False))
+        self._framer = FRAMER_NAME_TO_CLASS[framing](is_request=False, get_mcb=None)
         self._socket: socket.socket | None = None
         self._response: asyncio.Future[Any] | None = None
         self._received = b""
-        self._usual_head = b""  # of a response with the requested registers; empty if pymodbus decodes each response
+        self._usual_head = b""  # of a response with the requested registers; empty if the framer reads each response
         self._unit = self._transaction = 0
         self._ready_at = 0.0
 
@@ -102,17 +101,15 @@ class TcpLink:
             await asyncio.sleep(early_s)
         self._unit = unit = device.options["unit_id"]
         self._transaction = self._transaction % 0xFFFF + 1
-        kind = _REQUESTS[table]
         if self._has_tcp_framing and table not in BIT_TABLES:
-            frame = request_frame(self._transaction, unit, kind.function_code, start, count)
-            self._usual_head = response_head(self._transaction, unit, kind.function_code, count)
+            frame = request_frame(self._transaction, unit, FUNCTION_CODES[table], start, count)
+            self._usual_head = response_head(self._transaction, unit, FUNCTION_CODES[table], count)
         else:
-            request = kind(address=start, count=count, dev_id=unit, transaction_id=self._transaction)
             self._usual_head = b""
-            frame = self._framer.buildFrame(request)
+            frame = self._framer.intern_encode(read_request(unit, table, start, count), self._transaction)
         try:
             response = await self._request(frame, device.timeout_s)
-        except (TimeoutError, ModbusException) as error:
+        except TimeoutError as error:
             if self.drain_s:  # a late response would pass for the response to the next request
                 await asyncio.sleep(self.drain_s)
             self.close()
@@ -127,7 +124,7 @@ class TcpLink:
         try:
             return values_of(response, unit, table, count)
         except DeviceUnavailable:
-            if not response.isError():
+            if not is_exception(response):
                 self.close()
             raise
 
@@ -192,15 +189,11 @@ class TcpLink:
             if self._usual_head and (registers := registers_in(self._received, self._usual_head)):
                 self._response.set_result(registers)
                 return
-            try:
-                _, response = self._framer.handleFrame(self._received, self._unit, self._transaction)
-            except Exception as error:  # pymodbus raises various types for a malformed frame
-                self._fail(ModbusException(str(error)))
-                return
+            _, response = next_response(self._framer, self._received, self._unit, self._transaction)
             if response is not None:
                 self._response.set_result(response)
 
-    def _fail(self, error: Exception | type[Exception]) -> None:
+    def _fail(self, error: type[Exception]) -> None:
         if self._response is not None and not self._response.done():
             self._response.set_exception(error)
 
@@ -216,7 +209,7 @@ def response_head(transaction: int, unit: int, function_code: int, count: int) -
 
 
 def registers_in(frame: bytes, head: bytes) -> list[int]:
-    """The registers of a complete response with this head, and otherwise none. pymodbus takes ten times as long."""
+    """The registers of a complete response with this head, and otherwise none. This is faster than the framer."""
     size_bytes = head[-1]
     if len(frame) != len(head) + size_bytes or not frame.startswith(head):
         return []
