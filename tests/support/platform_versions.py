@@ -37,7 +37,15 @@ def earlier(folder: Path, commit: str = EARLIER) -> bool:
     needed = _DEPENDENCIES.search((ROOT / "pyproject.toml").read_text())
     assert needed is not None
     old.write_text(_DEPENDENCIES.sub(lambda _: needed[0], old.read_text(), count=1))
+    _adapt_to_python(folder)
     return True
+
+
+def _adapt_to_python(folder: Path) -> None:
+    """Releases up to 0.5.0 pass SQLite's timeout by position, which Python 3.15 refuses."""
+    for path in folder.glob("src/**/*.py"):
+        if "sqlite" in str(path.relative_to(folder)):
+            path.write_text(path.read_text().replace("connect(uri, BUSY_S,", "connect(uri, timeout=BUSY_S,"))
 
 
 def present(folder: Path) -> None:

@@ -33,7 +33,7 @@ def test_wrong_fields_are_corrected_from_the_raw_payloads() -> None:
     payloads = [{"at": start, "volts": 1, "power": 20}, {"at": start + 1, "power": 30}]
 
     def execute(statement: str = "select watts from readings order by time") -> list[int]:
-        with closing(sqlite3.connect(here.folder / "plant.db", TIMEOUT_S)) as database, database:
+        with closing(sqlite3.connect(here.folder / "plant.db", timeout=TIMEOUT_S)) as database, database:
             return [value for (value,) in database.execute(statement)]
 
     with site() as here:

@@ -69,8 +69,8 @@ def _regexp_substr(text: Any, pattern: str) -> str | None:
 
 
 def _from_base64(text: Any) -> bytes:
-    digits = _text(text).strip().rstrip("=")
-    return base64.b64decode(digits + "=" * (-len(digits) % 4), altchars=b"-_", validate=True)
+    digits = _text(text).strip().rstrip("=").replace("-", "+").replace("_", "/")  # either alphabet
+    return base64.b64decode(digits + "=" * (-len(digits) % 4), validate=True)
 
 
 class _Deviation:

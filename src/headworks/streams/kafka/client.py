@@ -532,6 +532,7 @@ def _topic(description: Any, former_ids: Mapping[str, str]) -> Metadata.Response
         )
         for partition in description.partitions
     ]
-    id = UUID(bytes=base64.urlsafe_b64decode(f"{description.topic_id}=="))
+    digits = str(description.topic_id).replace("-", "+").replace("_", "/")  # librdkafka's alphabet is not Kafka's
+    id = UUID(bytes=base64.b64decode(f"{digits}=="))
     id = UUID(former_ids.get(id.hex, id.hex))
     return Metadata.Response.Topic(name=description.name, id=id, internal=description.is_internal, partitions=parts)

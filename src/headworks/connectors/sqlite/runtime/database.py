@@ -43,7 +43,7 @@ class SqliteDatabase:
                 path.parent.mkdir(parents=True, exist_ok=True)
             location = re.sub("^file://(?!/)", "file:////", path.as_uri())  # SQLite accepts a UNC host only in the path
             uri = f"{location}?mode={'ro' if self._read_only else 'rwc'}"
-            connection = sqlite3.connect(uri, BUSY_S, isolation_level=None, check_same_thread=False, uri=True)
+            connection = sqlite3.connect(uri, timeout=BUSY_S, isolation_level=None, check_same_thread=False, uri=True)
             connection.text_factory = lambda data: data.decode(errors="replace")  # SQLite does not validate text
             if not self._read_only:
                 connection.execute("pragma journal_mode = wal")
