@@ -33,7 +33,7 @@ from headworks.home import Layout
 from headworks.unit.calls import Endpoint, call_once
 from support.cli import Site, site
 from support.modbus_fleet import modbus_fleet
-from support.opcua import opcua_server
+from support.opcua import add_variable, opcua_server
 from support.ports import free_port
 from support.snap7_server import snap7_server
 from support.waiting import wait_for
@@ -70,13 +70,13 @@ def opcua(here: Site, options: argparse.Namespace) -> Iterator[str]:
         while True:
             now = datetime.now(UTC)
             for node in nodes:
-                value = ua.DataValue(ua.Variant(round(random.uniform(0, 100), 2)), SourceTimestamp=now)
+                value = ua.DataValue(ua.Variant.from_python(round(random.uniform(0, 100), 2)), SourceTimestamp=now)
                 await server.write_attribute_value(node.nodeid, value)
             await asyncio.sleep(1 - time.time() % 1)
 
     with opcua_server(port := free_port()) as server:
         folders = [server.nodes.objects.add_folder(2, f"Line{n}") for n in range(100)]
-        nodes = [folders[n % 100].add_variable(f"ns=2;s=Tag{n}", f"Tag{n}", 0.0) for n in range(options.count)]
+        nodes = [add_variable(folders[n % 100], f"ns=2;s=Tag{n}", f"Tag{n}", 0.0) for n in range(options.count)]
         rows = [f"tag{n},ns=2;s=Tag{n}\n" for n in range(options.count)]
         (here.folder / "tags.csv").write_text("name,node\n" + "".join(rows))
         changing = asyncio.run_coroutine_threadsafe(change(server.aio_obj), server.tloop.loop)

@@ -120,7 +120,8 @@ async def plc(simulator: Simulator, port: int) -> None:
     types = [ua.VariantType[name if simulator.is_mixed.value else "Double"] for name in names]
     for number, node in enumerate(nodes):
         initial = {"Int32": 0, "String": ""}.get(types[number].name, 0.0)
-        await folders[number % len(folders)].add_variable(node, node.Identifier, initial, types[number])
+        name, value = ua.QualifiedName(node.Identifier), ua.Variant(initial, types[number])
+        await folders[number % len(folders)].add_variable_with_id(node, name, value)
 
     def read(number: int, now: datetime) -> ua.DataValue:
         kind = types[number]

@@ -37,7 +37,7 @@ async def follow_tags(port: int, inbox: list[Row], subscribed: threading.Event) 
         namespace = await client.get_namespace_index(NAMESPACE)
         subscription = await client.create_subscription(500, SimpleNamespace(datachange_notification=changed))
         nodes = [client.get_node(ua.NodeId(tag_name(number), namespace)) for number in range(TAGS)]
-        await subscription.subscribe_data_change(nodes, queuesize=100)
+        await subscription.subscribe_data_change_many(nodes, queuesize=100)
         subscribed.set()
         await asyncio.Event().wait()
 

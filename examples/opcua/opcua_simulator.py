@@ -5,7 +5,7 @@ import itertools
 import math
 import sys
 
-from asyncua import Server, ua
+from asyncua import Node, Server, ua
 
 STEP_S = 0.5
 LATE_STEPS = 16
@@ -17,12 +17,17 @@ async def serve(endpoint: str) -> None:
     server.set_endpoint(endpoint)
     server.set_security_policy([ua.SecurityPolicyType.NoSecurity])
     index = await server.register_namespace("urn:example:plant")
-    level = await server.nodes.objects.add_variable(f"ns={index};s=Tank.Level", "Level", 2.0)
+
+    async def add_variable(identifier: str, name: str, value: float) -> Node:
+        node_id, variant = ua.NodeId(identifier, index), ua.Variant.from_python(value)
+        return await server.nodes.objects.add_variable_with_id(node_id, ua.QualifiedName(name), variant)
+
+    level = await add_variable("Tank.Level", "Level", 2.0)
     async with server:
         for step in itertools.count():
             await level.write_value(round(2 + math.sin(step / 20), 3))
             if step == LATE_STEPS:
-                strokes = await server.nodes.objects.add_variable(f"ns={index};s=Pump.Strokes", "Strokes", 0)
+                strokes = await add_variable("Pump.Strokes", "Strokes", 0)
             if step > LATE_STEPS:
                 await strokes.write_value(step - LATE_STEPS)
             await asyncio.sleep(STEP_S)

@@ -15,7 +15,7 @@ from support.broker_server import Running
 from support.cli import Site, site
 from support.modbus import modbus_server
 from support.mosquitto import mosquitto
-from support.opcua import opcua_server
+from support.opcua import add_variable, opcua_server
 from support.ports import free_port
 from support.postgresql import NO_SYNC, postgresql
 from support.receivers import http_server
@@ -52,7 +52,7 @@ def test_the_modbus_example_polls_registers() -> None:
 
 def test_the_opcua_example_receives_a_variable() -> None:
     with opcua_server(port := free_port()) as server:
-        server.nodes.objects.add_variable("ns=2;s=Tank.Level", "Level", 1.5)
+        add_variable(server.nodes.objects, "ns=2;s=Tank.Level", "Level", 1.5)
         with example("opcua", {":4840": f":{port}"}) as here:
             assert first_record(here, "readings")["value"] == 1.5
 

@@ -81,7 +81,7 @@ TIMES = st.none() | st.datetimes(datetime(1601, 1, 1), timezones=st.just(UTC))
 NUMBERS = st.integers(1, 11).flatmap(numbers)
 VALUES = st.builds(
     ua.DataValue,
-    NUMBERS | st.sampled_from([None, "text", [1.5, 2.5], b"\0"]).map(ua.Variant),
+    NUMBERS | st.sampled_from([None, "text", [1.5, 2.5], b"\0"]).map(ua.Variant.from_python),
     st.none() | st.sampled_from([0, 0, 0x480, 0x40000000, 0x808C0000]).map(ua.StatusCode),
     TIMES,
     TIMES,

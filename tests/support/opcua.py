@@ -27,9 +27,20 @@ def opcua_server(port: int, configure: Callable[[Any], object] = lambda _: None)
         server.stop()
 
 
+def add_variable(parent: Any, node_id: str, name: str, value: object) -> Any:
+    """Add a variable with a fixed id. A browse name may have a namespace, as in `2:Level`."""
+    variant = value if isinstance(value, ua.Variant) else ua.Variant.from_python(value)
+    return parent.add_variable_with_id(ua.NodeId.from_string(node_id), ua.QualifiedName.from_string(name), variant)
+
+
+def add_folder(parent: Any, node_id: str, name: str) -> Any:
+    """Add a folder with a fixed id."""
+    return parent.add_folder_with_id(ua.NodeId.from_string(node_id), ua.QualifiedName.from_string(name))
+
+
 def use_clock(server: Any, now: Callable[[], float]) -> None:
     """Report this time as the server's own. The server must have been configured with `disable_clock`."""
     server.aio_obj.set_attribute_value_callback(
         ua.NodeId(ua.ObjectIds.Server_ServerStatus_CurrentTime),
-        lambda *_: ua.DataValue(ua.Variant(datetime.fromtimestamp(now(), UTC))),
+        lambda *_: ua.DataValue(ua.Variant.from_python(datetime.fromtimestamp(now(), UTC))),
     )

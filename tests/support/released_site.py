@@ -14,7 +14,7 @@ from support.cli import Site, site
 from support.foreign_clients import fetch_python_package
 
 # These releases cannot read devices with the protocol libraries of the test environment.
-OLD_DRIVERS = ("pymodbus==3.16.3",)
+OLD_DRIVERS = ("asyncua==2.2.0", "pymodbus==3.16.3")
 RELEASES_WITH_OLD_DRIVERS = ("0.3.0", "0.4.0", "0.5.0")
 
 

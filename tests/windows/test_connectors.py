@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 
 from support.modbus import modbus_server
 from support.mosquitto import mosquitto
-from support.opcua import NAMESPACE, opcua_server
+from support.opcua import NAMESPACE, add_variable, opcua_server
 from support.ports import free_port
 from support.postgresql import postgresql
 from support.waiting import wait_for
@@ -43,7 +43,7 @@ def test_modbus_and_opc_ua_devices_are_read(windows: WindowsSite) -> None:
         "serial": {"from": "modbus:COM77?unit=1", "fields": {"watts": "holding 2 int16"}, "to": "watts"},
     }
     with modbus_server(modbus_port), opcua_server(opcua_port) as server:
-        server.nodes.objects.add_variable("ns=2;s=Level", "2:Level", 1.625)
+        add_variable(server.nodes.objects, "ns=2;s=Level", "2:Level", 1.625)
         apply(windows, stages=stages)
         await_text(windows, "watts", "-123")
         await_text(windows, "levels", "1.625")

@@ -22,7 +22,7 @@ from headworks.records.event_order import HISTORICAL, STILL_CURRENT, order_ms
 from headworks.streams.log.record_batch import Record
 from support.cli import Site, site
 from support.node_topics import values
-from support.opcua import NAMESPACE, opcua_server, use_clock
+from support.opcua import NAMESPACE, add_variable, opcua_server, use_clock
 from support.opcua_reader import RUNTIME, threaded_relay
 from support.ports import free_port
 from support.routes import source_at
@@ -38,11 +38,11 @@ class Plant:
         self.storage = server.aio_obj.iserver.history_manager.storage
         self.storage.max_history_data_response_size = 7  # more need a continuation point
         self._nodes = {
-            name: server.nodes.objects.add_variable(f"ns=2;s={name}", name, 0.0) for name in ("a", "b", "plain")
+            name: add_variable(server.nodes.objects, f"ns=2;s={name}", name, 0.0) for name in ("a", "b", "plain")
         }
         self.history: dict[str, list[Any]] = {"a": [], "b": []}
         for name, kept in self.history.items():
-            self._nodes[name].write_attribute(ua.AttributeIds.Historizing, ua.DataValue(ua.Variant(True)))
+            self._nodes[name].write_attribute(ua.AttributeIds.Historizing, ua.DataValue(ua.Variant.from_python(True)))
             self.storage._datachanges[self._nodes[name].nodeid] = kept
 
     def now(self) -> float:
@@ -53,13 +53,13 @@ class Plant:
             wait_for(lambda: time.time() > self._last_s + 0.003)
             self._last_s = time.time()
             at = datetime.fromtimestamp(self.now() - age_s, UTC)
-            data = ua.DataValue(ua.Variant(float(value)), SourceTimestamp=at)
+            data = ua.DataValue(ua.Variant.from_python(float(value)), SourceTimestamp=at)
             self.history.get(name, []).append(data)
-            self._nodes[name].write_value(data)
+            self._nodes[name].write_data_value(data)
 
     def set_start(self, time_s: float) -> None:
         node = ua.NodeId(ua.ObjectIds.Server_ServerStatus_StartTime)
-        data = ua.DataValue(ua.Variant(datetime.fromtimestamp(time_s, UTC)))
+        data = ua.DataValue(ua.Variant.from_python(datetime.fromtimestamp(time_s, UTC)))
         self.server.aio_obj.set_attribute_value_callback(node, lambda *_: data)
 
 

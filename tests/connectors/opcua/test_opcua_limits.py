@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from typing import Any
@@ -19,7 +20,7 @@ from asyncua.server.uaprocessor import UaProcessor
 from headworks.connectors.opcua.runtime.limits import OperationLimit
 from headworks.connectors.opcua.runtime.publishing import NUMBER_MAX, MessageSequence
 from headworks.connectors.opcua.runtime.revisions import Timing, describe, revised_s
-from support.opcua import opcua_server
+from support.opcua import NAMESPACE, add_folder, add_variable, opcua_server
 from support.opcua_reader import RUNTIME, Read, Reader, threaded_relay
 from support.ports import free_port
 
@@ -32,7 +33,7 @@ class Plc:
     def __init__(self, port: int, server: Any) -> None:
         self.port, self.server = port, server
         self.node_id = f"ns=2;s=Count{next(_numbers)}"
-        self.write = server.nodes.objects.add_variable(self.node_id, "Count", 0).write_value
+        self.write = add_variable(server.nodes.objects, self.node_id, "Count", 0).write_value
 
     @property
     def subscription(self) -> Any:
@@ -205,6 +206,27 @@ def test_a_full_subscription_is_followed_by_another(plc: Plc, read: Read, monkey
     assert [reader.values(name) for name in "abcde"] == [[0]] * 5
 
 
+def test_references_with_expanded_node_ids(plc: Plc, read: Read, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A namespace URI beside the index is ignored, and a node of another server is skipped."""
+    browse = ViewService._browse
+
+    def expanded(reference: ua.ReferenceDescription) -> ua.ReferenceDescription:
+        node_id, server_index = reference.NodeId, int(reference.BrowseName.Name == "Remote")
+        target = ua.ExpandedNodeId(node_id.Identifier, node_id.NamespaceIndex, None, NAMESPACE, server_index)
+        return replace(reference, NodeId=target)
+
+    def expanding(service: Any, description: Any) -> Any:
+        result = browse(service, description)
+        return replace(result, References=list(map(expanded, result.References)))
+
+    cell = add_folder(plc.server.nodes.objects, "ns=2;s=Cell", "Cell")
+    cell.add_variable(2, "Local", 1)
+    cell.add_variable(2, "Remote", 2)
+    monkeypatch.setattr(ViewService, "_browse", expanding)
+    reader = read(plc.port, "&subtree=s=Cell")
+    assert [record.key for record in asyncio.run(reader.source.read_once()).records] == [b"Local"]
+
+
 def test_an_unlisted_folder_keeps_its_variables(plc: Plc, read: Read, monkeypatch: pytest.MonkeyPatch) -> None:
     browse, failures = ViewService._browse, [ua.StatusCodes.BadNoContinuationPoints]
 
@@ -213,9 +235,9 @@ def test_an_unlisted_folder_keeps_its_variables(plc: Plc, read: Read, monkeypatc
             return ua.BrowseResult(ua.StatusCode(failures.pop()))
         return browse(service, description)
 
-    line = plc.server.nodes.objects.add_folder("ns=2;s=Line", "Line")
+    line = add_folder(plc.server.nodes.objects, "ns=2;s=Line", "Line")
     line.add_variable(2, "Mode", 1)
-    speed = line.add_folder("ns=2;s=Pump", "Pump").add_variable(2, "Speed", 900)
+    speed = add_folder(line, "ns=2;s=Pump", "Pump").add_variable(2, "Speed", 900)
     monkeypatch.setattr(ViewService, "_browse", failing)
     monkeypatch.setattr(f"{RUNTIME}.subscription.CHECK_S", 0.2)
     monkeypatch.setattr(f"{RUNTIME}.subscription.BROWSE_S", 0.1)

@@ -8,6 +8,7 @@ import subprocess
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ from headworks.model.stage.positions import Position
 from headworks.records.sql.rows import headers_column
 from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.transforms.transform import Sql
-from support.opcua import NAMESPACE, opcua_server
+from support.opcua import NAMESPACE, add_folder, add_variable, opcua_server
 from support.opcua_reader import RUNTIME, Read
 from support.ports import free_port
 from support.waiting import wait_for
@@ -41,19 +42,19 @@ def plc() -> Iterator[tuple[int, Any]]:
 
 
 def test_nodes_are_browsed_and_their_types_converted(plc: tuple[int, Any], read: Read) -> None:
-    port, folder = plc[0], plc[1].add_folder("ns=2;s=Types", "Types")
+    port, folder = plc[0], add_folder(plc[1], "ns=2;s=Types", "Types")
     cases = {
         "single": (ua.Variant(230.1, ua.VariantType.Float), 230.1, None),
-        "flag": (ua.Variant(True), 1, None),
+        "flag": (ua.Variant.from_python(True), 1, None),
         "counter": (ua.Variant(2**64 - 1, ua.VariantType.UInt64), None, "18446744073709551615"),
-        "code": (ua.Variant("01067"), None, "01067"),
-        "label": (ua.Variant(ua.LocalizedText("\x1b[2Jauto")), None, "\x1b[2Jauto"),
-        "array": (ua.Variant([1.5, 2.5]), None, "[1.5,2.5]"),
-        "data": (ua.Variant(b"\0\xff"), None, "AP8="),
-        "nan": (ua.Variant(float("nan")), None, None),
+        "code": (ua.Variant.from_python("01067"), None, "01067"),
+        "label": (ua.Variant.from_python(ua.LocalizedText("\x1b[2Jauto")), None, "\x1b[2Jauto"),
+        "array": (ua.Variant.from_python([1.5, 2.5]), None, "[1.5,2.5]"),
+        "data": (ua.Variant.from_python(b"\0\xff"), None, "AP8="),
+        "nan": (ua.Variant.from_python(float("nan")), None, None),
     }
     for name, (variant, _, _) in cases.items():
-        folder.add_variable(ua.NodeId(f"a;{name}", 2), name, variant)
+        add_variable(folder, f"ns=2;s=a;{name}", name, variant)
     reader = read(port, "&browse=s=Types", **{name: f"s=a;{name}" for name in cases}, other="nsu=urn:none;i=1")
     for name, (_, value, text) in cases.items():
         reader.expect(name, value=value, text=text, quality="bad" if name == "nan" else "good")
@@ -66,9 +67,9 @@ def test_nodes_are_browsed_and_their_types_converted(plc: tuple[int, Any], read:
 
 def test_source_timestamps_and_status_codes_are_kept(plc: tuple[int, Any], read: Read) -> None:
     def write(value: float, time: datetime, code: int = 0) -> None:
-        node.write_value(ua.DataValue(ua.Variant(value), ua.StatusCode(code), SourceTimestamp=time))
+        node.write_data_value(ua.DataValue(ua.Variant.from_python(value), ua.StatusCode(code), SourceTimestamp=time))
 
-    node, now = plc[1].add_variable("ns=2;i=7", "Timed", 0.0), datetime.now(UTC).replace(microsecond=0)
+    node, now = add_variable(plc[1], "ns=2;i=7", "Timed", 0.0), datetime.now(UTC).replace(microsecond=0)
     write(1.0, datetime(2020, 1, 1, tzinfo=UTC))
     reader = read(plc[0], level="ns=2;i=7")
     assert reader.expect("level", source_time="2020-01-01T00:00:00Z")["time"] >= now.timestamp() * 1000
@@ -93,11 +94,11 @@ def test_a_wrong_clock_suppresses_no_alarm(
     plc: tuple[int, Any], read: Read, offset_s: int, step_s: int, report: str
 ) -> None:
     def write(value: int, at: datetime) -> None:
-        node.write_value(ua.DataValue(ua.Variant(value), SourceTimestamp=at))
+        node.write_data_value(ua.DataValue(ua.Variant.from_python(value), SourceTimestamp=at))
         assert reader.expect("trip", value=value)["time"] == at.timestamp() * 1000
 
     name = f"Trip{offset_s}-{step_s}"
-    node, reader = plc[1].add_variable(f"ns=2;s={name}", name, 0), read(plc[0], trip=f"s={name}")
+    node, reader = add_variable(plc[1], f"ns=2;s={name}", name, 0), read(plc[0], trip=f"s={name}")
     reader.expect("trip", value=0)
     clock = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=offset_s)
     for number, value in enumerate((1, 0, 1, 0)):
@@ -119,7 +120,7 @@ def test_the_offset_of_the_server_is_reported_until_its_clock_is_set(
     read: Read, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def set_clock(offset_s: int) -> None:
-        server.get_node("i=2258").write_value(datetime.now(UTC) + timedelta(seconds=offset_s))
+        server.get_node_from_string("i=2258").write_value(datetime.now(UTC) + timedelta(seconds=offset_s))
 
     def warning() -> str:
         reader.source.receive(0.05)
@@ -127,11 +128,13 @@ def test_the_offset_of_the_server_is_reported_until_its_clock_is_set(
 
     monkeypatch.setattr(f"{RUNTIME}.subscription.CHECK_S", 0.2)
     with opcua_server(port := free_port(), lambda server: server.disable_clock()) as server:
-        node = server.nodes.objects.add_variable("ns=2;s=Trip", "Trip", 0)
+        node = add_variable(server.nodes.objects, "ns=2;s=Trip", "Trip", 0)
         set_clock(-9000)
         reader = read(port, trip="s=Trip")
         reader.expect("trip", value=0)
-        node.write_value(ua.DataValue(ua.Variant(1), SourceTimestamp=datetime.now(UTC) - timedelta(seconds=9000)))
+        node.write_data_value(
+            ua.DataValue(ua.Variant.from_python(1), SourceTimestamp=datetime.now(UTC) - timedelta(seconds=9000))
+        )
         reader.expect("trip", value=1)
         wait_for(
             lambda: re.match("the clock of 'opc.tcp://.*' (is 2 h 30 min behind|has stopped)", warning()), "a report"
@@ -142,7 +145,7 @@ def test_the_offset_of_the_server_is_reported_until_its_clock_is_set(
 def test_changes_wait_for_the_topic_and_losses_are_reported(
     plc: tuple[int, Any], read: Read, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node, reader = plc[1].add_variable("ns=2;s=Count", "Count", 0), read(plc[0], count="s=Count")
+    node, reader = add_variable(plc[1], "ns=2;s=Count", "Count", 0), read(plc[0], count="s=Count")
     reader.expect("count", value=0)
     reader.source.suspend()
     for count in range(1, 101):
@@ -163,12 +166,12 @@ def test_the_source_recovers_from_a_restart_and_from_late_and_replaced_nodes(
     monkeypatch.setattr(f"{RUNTIME}.subscription.CHECK_S", 0.5)
     reader = read(port := free_port(), level="s=Level", strokes="s=Strokes")
     with opcua_server(port) as server:
-        server.nodes.objects.add_variable("ns=2;s=Level", "Level", 1.5)
+        add_variable(server.nodes.objects, "ns=2;s=Level", "Level", 1.5)
         reader.expect("level", value=1.5)
     reader.expect("level", value=None, status="BadNotConnected")
     assert "cannot read opc.tcp://127.0.0.1" in reader.source.warning
     with opcua_server(port, lambda server: server.register_namespace("urn:other")) as server:
-        add = server.nodes.objects.add_variable
+        add = partial(add_variable, server.nodes.objects)
         add("ns=3;s=Level", "Level", 7.5)
         reader.expect("level", value=7.5)
         reader.expect("strokes", status="BadNodeIdUnknown")
@@ -184,26 +187,26 @@ def test_the_source_recovers_from_a_restart_and_from_late_and_replaced_nodes(
 def test_a_subtree_follows_the_server(plc: tuple[int, Any], read: Read, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(f"{RUNTIME}.subscription.CHECK_S", 0.2)
     monkeypatch.setattr(f"{RUNTIME}.subscription.BROWSE_S", 0.1)
-    pump = plc[1].add_folder("ns=2;s=Line", "Line").add_object(2, "Pump 1")
-    speed = pump.add_variable("ns=2;s=Line.Speed", "Speed", 900)
-    speed.add_property("ns=2;s=Line.Range", "Range", 3000)
+    pump = add_folder(plc[1], "ns=2;s=Line", "Line").add_object(2, "Pump 1")
+    speed = add_variable(pump, "ns=2;s=Line.Speed", "Speed", 900)
+    speed.add_property(2, "Range", 3000)
     changes, samples = read(plc[0], "&subtree=s=Line"), read(plc[0], "&subtree=s=Line&sample=50ms")
     changes.expect("Pump_1.Speed", value=900)
-    pump.add_variable("ns=2;s=Line.Time", "Time", "noon")
+    add_variable(pump, "ns=2;s=Line.Time", "Time", "noon")
     changes.expect("Pump_1.Time", text="noon")
     samples.expect("Pump_1", Speed=900, Time_="noon", quality="good")
     speed.delete()
     changes.expect("Pump_1.Speed", quality="bad")
     assert len(changes.readings) == 2
     for name in ("a b", "a/b"):
-        pump.add_variable(f"ns=2;s=Line.{name}", name, 1)
+        add_variable(pump, f"ns=2;s=Line.{name}", name, 1)
     assert len({record.key for record in preview(changes.source, 1).records}) == 3
 
 
 def test_samples_repeat_a_constant_but_not_during_an_outage(read: Read) -> None:
     tags = pack([{"name": "tank.level", "node": "s=Level", "device": "tank", "unit": "m", "hall": 3}])
     with opcua_server(port := free_port()) as server:
-        server.nodes.objects.add_variable("ns=2;s=Level", "Level", 1.5)
+        add_variable(server.nodes.objects, "ns=2;s=Level", "Level", 1.5)
         read(port, tags=tags).expect("tank.level", value=1.5, device="tank", unit="m", hall=3)
         reader = read(port, "&sample=50ms", tags=tags, other="s=None")
         wait_for(lambda: reader.expect("tank", hall=3, level=1.5, quality="good") and len(reader.readings["tank"]) > 3)
@@ -218,8 +221,8 @@ def test_samples_repeat_a_constant_but_not_during_an_outage(read: Read) -> None:
 
 def test_variables_that_changed_between_two_runs_are_counted(plc: tuple[int, Any], read: Read) -> None:
     for name, age in (("Old", timedelta(hours=2)), ("New", timedelta(minutes=1))):
-        value = ua.DataValue(ua.Variant(1), SourceTimestamp=datetime.now(UTC) - age)
-        plc[1].add_variable(f"ns=2;s={name}", name, 0).write_value(value)
+        value = ua.DataValue(ua.Variant.from_python(1), SourceTimestamp=datetime.now(UTC) - age)
+        add_variable(plc[1], f"ns=2;s={name}", name, 0).write_data_value(value)
     reader = read(plc[0], old="s=Old", new="s=New")
     reader.source.resume({0: Position(5, f"at={(time.time() - 3600) * 1000:.0f}")})
     reader.expect("old", value=1)
@@ -247,14 +250,16 @@ def test_the_source_authenticates_with_certificates_and_passwords(
     for name in ("plc", "client"):
         request = f"openssl req -x509 -newkey rsa:2048 -noenc -keyout {name}-key.pem -out {name}.pem -subj /CN={name}"
         subprocess.run([*request.split(), "-addext", f"subjectAltName=URI:urn:{name}"], check=True, capture_output=True)
+    subprocess.run(["openssl", "genpkey", "-algorithm", "ed25519", "-out", "other-key.pem"], check=True)
     client, login = "&certificate=client.pem&key=client-key.pem&server_certificate=", "reader:p%40ss@"
     with opcua_server(port := free_port(), secure) as server:
-        server.nodes.objects.add_variable("ns=2;s=Level", "Level", 1.5)
+        add_variable(server.nodes.objects, "ns=2;s=Level", "Level", 1.5)
         read(port, f"{client}plc.pem", login, level="s=Level").expect("level", value=1.5)
         for options, user, message in (
             (f"{client}plc.pem", "reader:wrong@", "BadUserAccessDenied"),
             (f"{client}missing.pem", login, "missing.pem"),
             (f"{client}client-key.pem", login, "cannot use the certificate"),
+            (f"{client}plc.pem".replace("client-key", "other-key"), login, "needs an unencrypted RSA key"),
             ("", login, "cannot read"),
         ):
             with pytest.raises(Unavailable, match=message) as raised:

@@ -18,7 +18,7 @@ from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect
 from support.broker_server import running
 from support.mosquitto import mosquitto
-from support.opcua import opcua_server
+from support.opcua import add_variable, opcua_server
 from support.ports import free_port, own_folder
 from support.stages import produce, stages_by_hand, values
 from support.waiting import wait_for
@@ -60,7 +60,7 @@ def feed(request: pytest.FixtureRequest, topic: str, tmp_path: Path) -> Iterator
             yield Feed(StageSpec(f"{hub.url}/a", targets), lambda number: hub.publish("a", [b'{"value":%d}' % number]))
     else:
         with opcua_server(port := free_port()) as server:
-            variable: Any = server.nodes.objects.add_variable("ns=2;s=A", "A", 0)
+            variable: Any = add_variable(server.nodes.objects, "ns=2;s=A", "A", 0)
             spec = StageSpec(f"opc.tcp://127.0.0.1:{port}?every=50ms", targets, fields=(("a", "ns=2;s=A"),))
             yield Feed(spec, variable.write_value)
 

@@ -20,7 +20,7 @@ from pymodbus.client import ModbusTcpClient
 from support.differential.plant_results import Platform
 from support.modbus import modbus_server
 from support.mosquitto import Mosquitto, mosquitto
-from support.opcua import NAMESPACE, opcua_server
+from support.opcua import NAMESPACE, add_variable, opcua_server
 from support.ports import free_port
 from support.waiting import TIMEOUT_S, wait_for
 
@@ -87,7 +87,7 @@ class Devices(NamedTuple):
     def set_variable(self, clock: str, value: int) -> None:
         now = datetime.now(UTC)
         time = {"exact": now, "slow": now - SLOW_CLOCK, "frozen": self.started_at - FROZEN_CLOCK}[clock]
-        self.variables[clock].write_value(ua.DataValue(ua.Variant(value), SourceTimestamp=time))
+        self.variables[clock].write_data_value(ua.DataValue(ua.Variant.from_python(value), SourceTimestamp=time))
 
 
 @contextmanager
@@ -95,7 +95,7 @@ def running_devices(directory: Path) -> Iterator[Devices]:
     modbus_port, opcua_port = free_port(), free_port()
     with modbus_server(modbus_port), opcua_server(opcua_port) as opcua, mosquitto(directory) as mqtt:
         variables = {
-            clock: opcua.nodes.objects.add_variable(f"ns=2;s={clock}", f"2:{clock}", 0)
+            clock: add_variable(opcua.nodes.objects, f"ns=2;s={clock}", f"2:{clock}", 0)
             for clock in ("exact", "slow", "frozen")
         }
         devices = Devices(modbus_port, opcua_port, variables, mqtt, datetime.now(UTC))

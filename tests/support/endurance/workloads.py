@@ -38,8 +38,8 @@ SOURCES: dict[str, Callable[[World, bytes], object]] = {
     "sensor": lambda world, record: world.mqtt.publish(
         "sensors", [record[:-1] + b', "celsius": %d}' % world.settings.celsius]
     ),
-    "plc": lambda world, record: world.sample.write_value(
-        ua.DataValue(ua.Variant(record.decode()), SourceTimestamp=datetime.fromtimestamp(world.now(), UTC))
+    "plc": lambda world, record: world.sample.write_data_value(
+        ua.DataValue(ua.Variant.from_python(record.decode()), SourceTimestamp=datetime.fromtimestamp(world.now(), UTC))
     ),
 }
 

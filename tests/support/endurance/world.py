@@ -27,7 +27,7 @@ from support.endurance.trace import Trace
 from support.fake_clock import DAY
 from support.modbus_fleet import modbus_fleet
 from support.mosquitto import Mosquitto, mosquitto
-from support.opcua import opcua_server, use_clock
+from support.opcua import add_variable, opcua_server, use_clock
 from support.ports import free_port
 from support.power_cuts import Machine, machine
 from support.tunnels import with_openssh
@@ -173,7 +173,7 @@ def running_world(trace: Trace, directory: Path, started_at: float) -> Iterator[
         )
         settings.modbus_ports = stack.enter_context(modbus_fleet(2)).ports
         plc = stack.enter_context(opcua_server(settings.opcua_port, lambda server: server.disable_clock()))
-        sample = plc.nodes.objects.add_variable(configuration.SAMPLE_NODE, "Sample", "")
+        sample = add_variable(plc.nodes.objects, configuration.SAMPLE_NODE, "Sample", "")
         world = World(trace, machines, receiver, uplink, mqtt, settings, started_at, published, sample)
         use_clock(plc, world.now)
         try:

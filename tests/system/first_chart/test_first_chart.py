@@ -14,7 +14,7 @@ from headworks.config import load
 from support.cli import Site, site
 from support.modbus import modbus_server
 from support.mosquitto import mosquitto
-from support.opcua import opcua_server
+from support.opcua import add_folder, add_variable, opcua_server
 from support.ports import free_port
 from support.snap7_server import snap7_server
 from support.waiting import wait_for
@@ -87,12 +87,13 @@ def test_opcua_variables_are_listed_with_their_units_up_to_the_limit(here: Site)
     port = free_port()
     with opcua_server(port) as server:
         tank = server.nodes.objects.add_object(2, "Tank 1")
-        level = tank.add_variable(ua.NodeId('"DB 1"."Level"', 2), "2:Level", 1.5)
-        level.add_property(ua.NodeId(99, 2), "0:EngineeringUnits", ua.EUInformation(DisplayName=ua.LocalizedText("m³")))
-        tank.add_variable(ua.NodeId("formula", 2), '2:=HYPERLINK("x")\n${run}', "text")
-        bulk = tank.add_folder(ua.NodeId("bulk", 2), "2:Bulk")
+        level = add_variable(tank, 'ns=2;s="DB 1"."Level"', "2:Level", 1.5)
+        unit = ua.Variant.from_python(ua.EUInformation(DisplayName=ua.LocalizedText("m³")))
+        level.add_property_with_id(ua.NodeId(99, 2), ua.QualifiedName("EngineeringUnits"), unit)
+        add_variable(tank, "ns=2;s=formula", '2:=HYPERLINK("x")\n${run}', "text")
+        bulk = add_folder(tank, "ns=2;s=bulk", "2:Bulk")
         for number in range(510):
-            bulk.add_variable(ua.NodeId(1000 + number, 2), "2:Same", float(number))
+            add_variable(bulk, f"ns=2;i={1000 + number}", "2:Same", float(number))
         done = here.hw("init", "--from", f"opc.tcp://127.0.0.1:{port}", "--json").good()
     assert "only the nearest 500 variables" in done.err
     assert readings(done.json)["Tank_1.Level", "value"] == 1.5

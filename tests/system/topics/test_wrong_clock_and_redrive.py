@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 from asyncua import ua
 
 from support.cli import site
-from support.opcua import NAMESPACE, opcua_server
+from support.opcua import NAMESPACE, add_variable, opcua_server
 from support.ports import free_port
 from support.waiting import wait_for
 
@@ -26,13 +26,13 @@ alerts:
 
 def test_a_slow_clock_raises_the_alarm_and_a_redrive_adds_no_rows() -> None:
     def write(value: int, behind: timedelta) -> None:
-        node.write_value(ua.DataValue(ua.Variant(value), SourceTimestamp=datetime.now(UTC) - behind))
+        node.write_data_value(ua.DataValue(ua.Variant.from_python(value), SourceTimestamp=datetime.now(UTC) - behind))
 
     def status() -> str:
         return " ".join(here.hw("status").out.split())
 
     with opcua_server(port := free_port()) as server, site() as here:
-        node = server.nodes.objects.add_variable("ns=2;s=Trip", "Trip", 0)
+        node = add_variable(server.nodes.objects, "ns=2;s=Trip", "Trip", 0)
         here.up(PLANT.format(port=port, namespace=NAMESPACE))
         wait_for(lambda: here.hw("topic", "tail", "plc", "--raw").out, "the first value")
         write(1, timedelta(minutes=10))

@@ -22,7 +22,7 @@ from headworks.foundation.sizes import first_few
 BROWSED_NODES_MAX = 1000  # for the table of `hw stage try`
 REFERENCES_MAX, PAGES_MAX = 100_000, 10_000  # of one node
 RETRY_PAGE_SIZE = 100
-_HAS_PROPERTY = ua.NodeId(ua.Int32(ObjectIds.HasProperty))
+_HAS_PROPERTY = ua.NodeId(ObjectIds.HasProperty)
 _CONTENTION = ("BadNoContinuationPoints", "BadContinuationPointInvalid")  # a server may evict an older one
 BrowsePath = tuple[str, ...]
 
@@ -55,9 +55,9 @@ async def walk(session: OpcUaSession, option: str, nodes_max: int, *, with_prope
             if listing.failure:
                 unlisted[paths[parent]] = listing.failure
             for child in listing.children:
-                node = session.client.get_node(child.NodeId)
+                node = session.node_at(child.NodeId)
                 is_wanted = child.NodeId.NamespaceIndex and (with_properties or child.ReferenceTypeId != _HAS_PROPERTY)
-                if is_wanted and node not in paths and len(paths) < nodes_max:
+                if node and is_wanted and node not in paths and len(paths) < nodes_max:
                     paths[node] = (*paths[parent], child.BrowseName.Name or "")
                     queue.append(node)
                     if child.NodeClass == ua.NodeClass.Variable:
@@ -84,12 +84,13 @@ async def _list(session: OpcUaSession, parent: Node, page_size: int) -> _Listing
         (page,) = await services.browse(_browse_parameters(parent, page_size))
         for _ in range(PAGES_MAX):
             children += page.References or ()
-            if not page.ContinuationPoint or page.StatusCode.is_bad():
+            if not (point := page.ContinuationPoint) or page.StatusCode.is_bad():
                 return _Listing(children, "" if page.StatusCode.is_good() else page.StatusCode.name)
             if len(children) > REFERENCES_MAX:
                 break
-            (page,) = await services.browse_next(_next_parameters(page, release=False))
-        await services.browse_next(_next_parameters(page, release=True))
+            (page,) = await services.browse_next(_next_parameters(point, release=False))
+        if point := page.ContinuationPoint:
+            await services.browse_next(_next_parameters(point, release=True))
     except UaStatusCodeError as error:
         if concerns_session(error):
             raise
@@ -99,16 +100,16 @@ async def _list(session: OpcUaSession, parent: Node, page_size: int) -> _Listing
 
 def _browse_parameters(parent: Node, page_size: int) -> ua.BrowseParameters:
     description = ua.BrowseDescription(parent.nodeid, ua.BrowseDirection.Forward)
-    description.ReferenceTypeId = ua.NodeId(ua.Int32(ObjectIds.HierarchicalReferences))
+    description.ReferenceTypeId = ua.NodeId(ObjectIds.HierarchicalReferences)
     description.IncludeSubtypes = True
-    description.ResultMask = ua.UInt32(ua.BrowseResultMask.All)
-    parameters = ua.BrowseParameters(RequestedMaxReferencesPerNode=ua.UInt32(page_size), NodesToBrowse=[description])
+    description.ResultMask = ua.BrowseResultMask.All
+    parameters = ua.BrowseParameters(RequestedMaxReferencesPerNode=page_size, NodesToBrowse=[description])
     parameters.View.Timestamp = ua.get_win_epoch()
     return parameters
 
 
-def _next_parameters(page: ua.BrowseResult, *, release: bool) -> ua.BrowseNextParameters:
-    return ua.BrowseNextParameters(release, [page.ContinuationPoint])
+def _next_parameters(point: bytes, *, release: bool) -> ua.BrowseNextParameters:
+    return ua.BrowseNextParameters(release, [point])
 
 
 def is_below(path: BrowsePath, parents: Collection[BrowsePath]) -> bool:
@@ -129,7 +130,7 @@ def _path_text(path: BrowsePath) -> str:
 def node_id_text(node: Node, namespaces: Sequence[str]) -> str:
     """The id with the URI of its namespace, if possible."""
     index = node.nodeid.NamespaceIndex
-    node_id = ua.NodeId(node.nodeid.Identifier, ua.Int16(0), node.nodeid.NodeIdType).to_string()
+    node_id = ua.NodeId(node.nodeid.Identifier, 0, node.nodeid.NodeIdType).to_string()
     has_uri = index < len(namespaces) and ";" not in namespaces[index]
     return f"nsu={namespaces[index]};{node_id}" if has_uri else f"ns={index};{node_id}"
 

@@ -22,7 +22,7 @@ from asyncua.ua.uatypes import win_epoch_to_datetime
 from headworks.connector_api.float32 import float32_text
 from headworks.connectors.opcua.runtime.session import Circumstances, Value, decode
 
-_DATA_CHANGE = ua.NodeId(ua.Int32(ObjectIds.DataChangeNotification_Encoding_DefaultBinary))
+_DATA_CHANGE = ua.NodeId(ObjectIds.DataChangeNotification_Encoding_DefaultBinary)
 _SCALARS = dict(enumerate("?bBhHiIqQfd", 1))  # by variant type
 _FLOAT = 10
 UNIFORM_CHANGES_MIN = 8  # fewer are read faster one by one

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import cast
 
 from asyncua import ua
 from asyncua.common.node import Node
@@ -65,9 +64,9 @@ async def _read_units(session: OpcUaSession, variables: Sequence[Node]) -> dict[
     client = session.client
     results = await client.uaclient.translate_browsepaths_to_nodeids(list(map(_path_to_unit, variables)))
     properties = {
-        variable: client.get_node(result.Targets[0].TargetId)
+        variable: node
         for variable, result in zip(variables, results, strict=True)
-        if result.StatusCode.is_good() and result.Targets
+        if result.StatusCode.is_good() and result.Targets and (node := session.node_at(result.Targets[0].TargetId))
     }
     values = await session.limits.read.send(list(properties.values()), client.read_attributes)
     units = {}
@@ -79,8 +78,8 @@ async def _read_units(session: OpcUaSession, variables: Sequence[Node]) -> dict[
 
 def _path_to_unit(variable: Node) -> ua.BrowsePath:
     step = ua.RelativePathElement(
-        ReferenceTypeId=ua.NodeId(ua.Int32(ObjectIds.HasProperty)),
-        IsInverse=cast("ua.Boolean", False),
+        ReferenceTypeId=ua.NodeId(ObjectIds.HasProperty),
+        IsInverse=False,
         TargetName=ua.QualifiedName("EngineeringUnits", 0),
     )
     return ua.BrowsePath(variable.nodeid, ua.RelativePath([step]))

@@ -61,7 +61,7 @@ class History:
     async def _read(self, start_ms: float, end_ms: float, size: int) -> tuple[list[Stored], bool]:
         """About `size` readings, and whether there may be more. asyncua's server truncates without notice."""
         start, end = (_EPOCH + timedelta(milliseconds=time_ms) for time_ms in (start_ms, end_ms))
-        details = ua.ReadRawModifiedDetails(False, start, end, ua.UInt32(size), False)
+        details = ua.ReadRawModifiedDetails(False, start, end, size, False)
         values, point = list[ua.DataValue](), None
         for _ in range(REQUESTS_MAX):
             result = await self._request(details, point)

@@ -27,7 +27,7 @@ Result = TypeVar("Result")
 
 def status_of(error: UaStatusCodeError) -> ua.StatusCode:
     """The status with which a request failed."""
-    return ua.StatusCode(ua.UInt32(error.code))
+    return ua.StatusCode(error.code)
 
 
 @dataclass

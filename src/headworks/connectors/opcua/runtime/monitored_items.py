@@ -41,7 +41,7 @@ Rejection = tuple[Variable, str]  # with the name of a status
 
 @dataclass
 class _Subscription:
-    id: ua.UInt32
+    id: int
     publishing_s: float
     revisions: list[str]
     size: int = 0
@@ -112,7 +112,7 @@ class MonitoredItems:
     async def remove(self, handle: int) -> None:
         """Stop monitoring an item. If the server refuses, its further changes have an unknown handle."""
         item = self.by_handle[handle]
-        parameters = ua.DeleteMonitoredItemsParameters(item.subscription.id, [ua.UInt32(item.id)])
+        parameters = ua.DeleteMonitoredItemsParameters(item.subscription.id, [item.id])
         self._is_in_doubt = True
         with suppress(UaStatusCodeError):
             await self._session.client.uaclient.delete_monitored_items(parameters)
@@ -182,11 +182,11 @@ class MonitoredItems:
         return failures
 
     def _item_request(self, handle: int) -> ua.MonitoredItemCreateRequest:
-        value = ua.ReadValueId(self.by_handle[handle].node.nodeid, ua.UInt32(AttributeIds.Value))
+        value = ua.ReadValueId(self.by_handle[handle].node.nodeid, AttributeIds.Value)
         parameters = ua.MonitoringParameters(
-            ClientHandle=ua.UInt32(handle),
-            SamplingInterval=ua.Double(self._requested.sampling_s * 1000),
-            QueueSize=ua.UInt32(self._requested.queue_size),
+            ClientHandle=handle,
+            SamplingInterval=self._requested.sampling_s * 1000,
+            QueueSize=self._requested.queue_size,
         )
         parameters.DiscardOldest = True
         return ua.MonitoredItemCreateRequest(value, ua.MonitoringMode.Reporting, parameters)
@@ -197,10 +197,10 @@ class MonitoredItems:
         keep_alive_count = max(KEEP_ALIVE_COUNT_MIN, math.ceil(KEEP_ALIVE_S / every_s))
         lifetime_count = max(3 * keep_alive_count, math.ceil(LIFETIME_S / every_s))
         request = ua.CreateSubscriptionRequest()
-        request.Parameters.RequestedPublishingInterval = ua.Double(every_s * 1000)
-        request.Parameters.RequestedMaxKeepAliveCount = ua.UInt32(keep_alive_count)
-        request.Parameters.RequestedLifetimeCount = ua.UInt32(lifetime_count)
-        request.Parameters.MaxNotificationsPerPublish = ua.UInt32(MESSAGE_CHANGES_MAX)
+        request.Parameters.RequestedPublishingInterval = every_s * 1000
+        request.Parameters.RequestedMaxKeepAliveCount = keep_alive_count
+        request.Parameters.RequestedLifetimeCount = lifetime_count
+        request.Parameters.MaxNotificationsPerPublish = MESSAGE_CHANGES_MAX
         request.Parameters.PublishingEnabled = True
         granted = struct_from_binary(ua.CreateSubscriptionResult, await self._session.send(request))
         publishing_s = revised_s(granted.RevisedPublishingInterval, every_s)

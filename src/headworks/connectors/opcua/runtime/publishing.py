@@ -158,8 +158,8 @@ class PublishLoop:
         """Deliver the expected message, if the server has it. Small servers do not implement this service."""
         sequence = self._streams[subscription_id].sequence
         request = ua.RepublishRequest()
-        request.Parameters.SubscriptionId = ua.UInt32(subscription_id)
-        request.Parameters.RetransmitSequenceNumber = ua.UInt32(sequence.expected)
+        request.Parameters.SubscriptionId = subscription_id
+        request.Parameters.RetransmitSequenceNumber = sequence.expected
         try:
             message = parse_message(await self._session.send(request))
         except UaStatusCodeError as error:
@@ -174,7 +174,7 @@ class PublishLoop:
 
     def _deliver(self, subscription_id: int, message: Message) -> None:
         self._on_changes(message.changes)
-        acknowledgement = ua.SubscriptionAcknowledgement(ua.UInt32(subscription_id), ua.UInt32(message.number))
+        acknowledgement = ua.SubscriptionAcknowledgement(subscription_id, message.number)
         self._acknowledgements.append(acknowledgement)
         if message.status != "Good":
             raise UaError(f"the server has ended the subscription ({message.status})")

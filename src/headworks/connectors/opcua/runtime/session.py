@@ -97,7 +97,7 @@ def stored_value(value: Value) -> Value:
 def decode(data: ua.DataValue) -> Reading:
     """Values other than finite numbers and booleans become text."""
     code, variant = (data.StatusCode or ua.StatusCode()).value, data.Value or ua.Variant()
-    value, status = variant.Value, ua.StatusCode(ua.UInt32(code & 0xFFFF0000))
+    value, status = variant.Value, ua.StatusCode(code & 0xFFFF0000)
     name = status.name
     if status.is_bad():
         value = None
@@ -196,13 +196,17 @@ class OpcUaSession:
                 continue
             uri = match["uri"] or self.address.options.get("namespace") or namespaces[0]
             index = match["index"] or (str(namespaces.index(uri)) if uri in namespaces else "")
-            if not index:
-                nodes.append(None)
-            elif match["identifier"].startswith("s="):  # asyncua would split it at semicolons
-                nodes.append(self.client.get_node(ua.NodeId(ua.String(match["identifier"][2:]), ua.Int16(int(index)))))
-            else:
-                nodes.append(self.client.get_node(f"ns={index};{match['identifier']}"))
+            nodes.append(self.client.get_node_from_string(f"ns={index};{match['identifier']}") if index else None)
         return nodes
+
+    def node_at(self, target: ua.NodeId) -> Node | None:
+        """The target of a reference, or None if it is on another server.
+
+        A server may add the URI of the namespace to its index. asyncua refuses to encode such an id in a request.
+        """
+        if isinstance(target, ua.ExpandedNodeId) and target.ServerIndex:
+            return None
+        return self.client.get_node(ua.NodeId(target.Identifier, target.NamespaceIndex, target.NodeIdType))
 
     async def read(self, nodes: Sequence[Node | None]) -> list[Reading]:
         """The current values."""
@@ -217,7 +221,7 @@ class OpcUaSession:
     async def server_time(self, number: int = ObjectIds.Server_ServerStatus_CurrentTime) -> datetime | None:
         """The current time, or that of another standard node. None if the server does not report it."""
         with suppress(UaStatusCodeError):
-            value = await self.client.get_node(f"i={number}").read_value()
+            value = await self.client.get_node(ua.NodeId(number)).read_value()
             if isinstance(value, datetime) and value.year > _NO_TIME_YEAR:
                 return value
         return None
@@ -243,7 +247,7 @@ class OpcUaSession:
             ObjectIds.Server_ServerCapabilities_MaxBrowseContinuationPoints,
             ObjectIds.Server_ServerCapabilities_MaxMonitoredItemsPerSubscription,
         )
-        nodes = [self.client.get_node(f"i={number}") for number in numbers]
+        nodes = [self.client.get_node(ua.NodeId(number)) for number in numbers]
         per_read, per_call, continuation_points, per_subscription = await self.read(nodes)
         limits = self.limits
         limits.read.size = lowered(limits.read.size, per_read.value)
@@ -307,7 +311,7 @@ async def _secure(client: Client, address: Address) -> None:
         policy = getattr(security_policies, f"SecurityPolicy{options.get('policy', POLICIES[0])}")
         mode = ua.MessageSecurityMode[options.get("mode", "SignAndEncrypt")]
         await client.set_security(policy, files[0], files[1], server_certificate=files[2], mode=mode)
-    except (OSError, ValueError, TypeError, AttributeError, IndexError, x509.ExtensionNotFound) as error:
+    except (OSError, ValueError, TypeError, AttributeError, IndexError, UaError, x509.ExtensionNotFound) as error:
         cause = (
             error if isinstance(error, OSError) else "it needs an unencrypted RSA key, and a URI as alternative name"
         )
