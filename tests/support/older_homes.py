@@ -15,6 +15,7 @@ HOMES = Path(__file__).parent / "homes"
 
 def unpack(commit: str, here: Site) -> None:
     with tarfile.open(HOMES / commit / "home.tar.xz") as packed:
+        packed.extraction_filter = lambda member, _: member  # homes have FIFOs; Debian 12's Python has no `filter`
         packed.extractall(here.root)
     use_free_port(here.home)
 

@@ -6,6 +6,7 @@ dependencies, because an upgrade reuses the installed packages and would have to
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import site
@@ -37,11 +38,21 @@ def earlier(folder: Path, commit: str = EARLIER) -> bool:
     needed = _DEPENDENCIES.search((ROOT / "pyproject.toml").read_text())
     assert needed is not None
     old.write_text(_DEPENDENCIES.sub(lambda _: needed[0], old.read_text(), count=1))
-    _adapt_to_python(folder)
+    _pass_timeout_by_keyword(folder)
+    if commit == EARLIER and not hasattr(os, "pidfd_open"):
+        _add_rare_functions(folder)
     return True
 
 
-def _adapt_to_python(folder: Path) -> None:
+def _add_rare_functions(folder: Path) -> None:
+    shutil.copy(ROOT / "src/hwboot/linux.py", folder / "src/hwboot/current_linux.py")
+    shutil.copy(Path(__file__).with_name("rare_functions.py"), folder / "src/hwboot")
+    for package in ("hwboot", "headworks"):
+        with (folder / "src" / package / "__init__.py").open("a") as file:
+            file.write("\nimport hwboot.rare_functions\n")
+
+
+def _pass_timeout_by_keyword(folder: Path) -> None:
     """Releases up to 0.5.0 pass SQLite's timeout by position, which Python 3.15 refuses."""
     for path in folder.glob("src/**/*.py"):
         if "sqlite" in str(path.relative_to(folder)):

@@ -61,6 +61,8 @@ def _hide(module, prefixes):
         return hidden[name]
 
     module.__getattr__ = lookup
+    if module is os:
+        os.process_cpu_count = os.cpu_count  # as on macOS; Linux's calls `sched_getaffinity` as a global
 
 
 def _check_path(path):
