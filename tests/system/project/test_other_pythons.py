@@ -37,11 +37,13 @@ def test_another_python_works(version: str, tmp_path: Path) -> None:
     env["TEST_GATE"] = "1"  # the model tests run all their seeds in their own shard
     install = [str(programs / "python"), "-m", "pip", "install", "-q", "--no-compile"]  # few modules are ever imported
     env |= {"PATH": f"{programs}:{os.environ['PATH']}", "HEADWORKS_HOME": str(tmp_path / "home")}
-    for command, folder in (
+    steps = [
         ([interpreter(version, tmp_path / "python"), "-m", "venv", str(tmp_path / "env")], ROOT),
         ([*install, "-c", "constraints.txt", ".[modbus,test]"], ROOT),
         (["sh", "-c", USE], tmp_path),
-        ([str(programs / "python"), "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/unit"], ROOT),
-    ):
+    ]
+    if version != SUPPORTED[0]:  # test_lowest_versions.py runs them there
+        steps.append(([str(programs / "python"), "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/unit"], ROOT))
+    for command, folder in steps:
         done = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{done.stdout[-5000:]}\n{done.stderr[-5000:]}"

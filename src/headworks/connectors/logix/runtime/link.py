@@ -43,8 +43,6 @@ class LogixLink:
         last_hop = [] if self.is_micro800 else [(BACKPLANE, device.options["slot"])]
         self.controller.Route = [*(device.options["route"] or ()), *last_hop]
         self._packets = self.controller.conn
-        self._packets.Socket.close()
-        self._packets.msg_socket.close()
 
     @classmethod
     async def open(cls, device: Device) -> LogixLink:
