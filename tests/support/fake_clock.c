@@ -145,6 +145,12 @@ STAT(lstat64, (const char *path, struct stat64 *status), (path, status))
 STAT(fstat64, (int fd, struct stat64 *status), (fd, status))
 STAT(fstatat64, (int fd, const char *path, struct stat64 *status, int flags), (fd, path, status, flags))
 
+/* Programs that were built for glibc before 2.33, such as conda's Python, call these instead. */
+int __xstat64(int, const char *path, struct stat64 *status) { return stat64(path, status); }
+int __lxstat64(int, const char *path, struct stat64 *status) { return lstat64(path, status); }
+int __fxstat64(int, int fd, struct stat64 *status) { return fstat64(fd, status); }
+int __fxstatat64(int, int fd, const char *path, struct stat64 *status, int flags) { return fstatat64(fd, path, status, flags); }
+
 /* Deadlines, which the kernel expects on the real clocks */
 
 static struct timespec real_deadline(clockid_t clock, const struct timespec *deadline) {
@@ -226,6 +232,16 @@ int poll(struct pollfd *fds, nfds_t count, int timeout_ms) {
     if (timeout_ms <= 0) return real(fds, count, timeout_ms);
     for (int64_t deadline = now(CLOCK_MONOTONIC) + timeout_ms * MILLISECOND;;) {
         int result = real(fds, count, slice_ms(deadline));
+        if (result != 0 || now(CLOCK_MONOTONIC) >= deadline) return result;
+    }
+}
+
+int ppoll(struct pollfd *fds, nfds_t count, const struct timespec *timeout, const sigset_t *mask) {
+    REAL(ppoll);
+    if (!timeout || to_ns(timeout) <= SLICE) return real(fds, count, timeout, mask);
+    for (int64_t deadline = now(CLOCK_MONOTONIC) + to_ns(timeout);;) {
+        struct timespec slice = from_ns(slice_ms(deadline) * MILLISECOND);
+        int result = real(fds, count, &slice, mask);
         if (result != 0 || now(CLOCK_MONOTONIC) >= deadline) return result;
     }
 }
