@@ -29,6 +29,7 @@ from headworks.model.stage.specs import (
 from headworks.native import signals
 from headworks.native.clocks import reload_time_zone
 from headworks.native.polling import is_readable, ready
+from headworks.native.timed_waits import use_monotonic_waits
 from headworks.records.sql.advice import split_advice
 from headworks.records.sql.statements import stage_query_problem
 from headworks.stage import incidents, memory
@@ -51,6 +52,7 @@ def run_in_own_process(fallback: str) -> int:
     logging.basicConfig(format="%(message)s", level=logging.INFO)
     reload_time_zone()
     tune_garbage_collector()
+    use_monotonic_waits()
     stopping = PollableEvent()
     return run_stage(stopping, lambda: signals.on_stop(stopping.set, stopping.write_fd), fallback)
 

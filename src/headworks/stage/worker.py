@@ -35,6 +35,7 @@ from typing import NoReturn
 from headworks.host.stage_workers import DIRECTORY_VARIABLE, POOL_VARIABLE, RULES_POOL, THREAD_NAME
 from headworks.native.limits import open_files_limits, set_open_files_limit
 from headworks.native.polling import is_hung_up, ready
+from headworks.native.timed_waits import use_monotonic_waits
 from headworks.stage import worker_threads
 from headworks.stage.placeholder import NUMBER, RESTART, START, receive_exactly
 from headworks.stage.pollable_event import PollableEvent
@@ -224,6 +225,7 @@ def main() -> NoReturn:
     sys.modules.update(dict.fromkeys(UNUSED_MODULES))  # type: ignore[arg-type]
     worker_threads.install()
     tune_garbage_collector()
+    use_monotonic_waits()
     if directory := os.environ.get(DIRECTORY_VARIABLE):
         handover.open(Path(directory))
     Worker(listener).run()

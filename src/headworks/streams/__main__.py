@@ -17,6 +17,7 @@ from typing import Any
 from headworks.errors import Error
 from headworks.foundation.sd_notify import Notify
 from headworks.native import IS_LINUX, signals
+from headworks.native.timed_waits import use_monotonic_waits
 from headworks.streams.address import listen, secure
 from headworks.streams.broker.broker import Broker
 from headworks.streams.broker.server.event_loop import READ, EventLoop
@@ -51,6 +52,7 @@ def main(argv: list[str] | None = None) -> int:
         "--partitions", type=int, default=1, help="number of partitions for automatically created topics"
     )
     arguments = parser.parse_args(argv)
+    use_monotonic_waits()
     try:
         serve(arguments.home, arguments.host, arguments.port, arguments.partitions)
     except Error as error:

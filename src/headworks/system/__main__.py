@@ -34,6 +34,7 @@ from headworks.native import event_loop
 from headworks.native.limits import open_files_limits, set_open_files_limit
 from headworks.native.memory import use_one_arena
 from headworks.native.signals import on_stop_in_loop
+from headworks.native.timed_waits import use_monotonic_waits
 from headworks.system.assemble import assemble, start
 from headworks.system.context import SystemContext
 from headworks.system.loop.loop import run
@@ -85,6 +86,7 @@ async def main(home: Path) -> None:
     """Load the state, run the loop and serve the API. The exit stack closes the components in reverse order."""
     raise_open_file_limit()
     use_one_arena()
+    use_monotonic_waits()
     notify = Notify()
     await replace_predecessor(home)
     async with AsyncExitStack() as closing:

@@ -32,6 +32,16 @@ async def main():
 
 asyncio.run(main())
 """
+TIMED_WAIT = """
+import threading, time
+from headworks.native.timed_waits import use_monotonic_waits
+
+use_monotonic_waits()
+threading.Timer(0.2, open, ("asleep", "w")).start()
+started_at = time.monotonic()
+assert not threading.Event().wait(1.5)
+print(time.monotonic() - started_at)
+"""
 
 
 @pytest.fixture
@@ -59,6 +69,15 @@ def test_the_fake_clock_simulates_steps_and_elapsed_time(box: Machine) -> None:
     assert offset_s(box, monotonic) == pytest.approx(0, abs=HOUR)
     assert offset_s(box, "os.stat('ahead').st_mtime") == pytest.approx(2 * YEAR, abs=HOUR)
     assert not Path("/etc/fake-clock").exists()
+
+
+@pytest.mark.parametrize("step_s", [-DAY, DAY])
+def test_a_step_does_not_change_the_timeout_of_a_thread(box: Machine, step_s: int) -> None:
+    with ThreadPoolExecutor() as pool:
+        program = pool.submit(box.run, sys.executable, "-c", TIMED_WAIT, timeout_s=TIMEOUT_S)
+        wait_for((box.folder / "asleep").exists)
+        box.clock.step(step_s)
+        assert float(program.result().good().out) >= 1.5
 
 
 def test_a_step_is_announced_and_passing_time_ends_waits(box: Machine) -> None:

@@ -79,6 +79,19 @@ def test_a_schedule_survives_a_stale_boot_and_an_excursion(box: Machine) -> None
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("own_process", ["false", "true"])
+def test_polling_continues_after_a_step_back(box: Machine, own_process: str) -> None:
+    """Python builds without `sem_clockwait` would sleep until the clock had caught up."""
+    (box.folder / "sensor").write_text("21\n")
+    box.up(f"stages: {{probe: {{from: 'file:sensor?every=1s', to: readings, own_process: {own_process}}}}}")
+    bootstrap = box.hw("status", "--json").json["bootstrap"]
+    wait_for(lambda: values(bootstrap, "readings"), "the first reading")
+    box.clock.step(-DAY)
+    count = len(values(bootstrap, "readings"))
+    wait_for(lambda: len(values(bootstrap, "readings")) >= count + 3, "further readings")
+
+
+@pytest.mark.slow
 def test_a_step_expires_no_files_but_passing_time_does(box: Machine) -> None:
     box.up("volumes: {scratch: {expire: 1d}}\ntasks: {list: {command: [ls, '${volume:scratch}']}}")
     box.hw("run", "list").good()

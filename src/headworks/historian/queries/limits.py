@@ -25,6 +25,7 @@ from headworks.foundation.file_locks import POLL_S, locked
 from headworks.home import Layout
 from headworks.native.memory import limit_memory_growth
 from headworks.native.programs import lower_priority
+from headworks.native.timed_waits import use_monotonic_waits
 
 OVERHEAD_BYTES = 512 << 20  # for converting records, and for what DuckDB allocates beyond its working memory
 DISK_BYTES_MAX, FREE_DISK_SHARE = 4 << 30, 0.25  # for the spill, and again for the result
@@ -50,6 +51,7 @@ class QueryLimits(NamedTuple):
 
 def restrict_process(working_bytes: int) -> None:
     """Call this once, in a process that only runs queries. `working_bytes` is the memory limit of DuckDB."""
+    use_monotonic_waits()
     lower_priority()
     pa.allocate_buffer(1)  # Arrow's allocator may reserve a gigabyte of addresses, which must not count
     limit_memory_growth(working_bytes + OVERHEAD_BYTES)

@@ -15,6 +15,7 @@ from headworks.errors import Error
 from headworks.model.stage.specs import STAGE_VARIABLE
 from headworks.native.clocks import reload_time_zone
 from headworks.native.inherited_files import take_stdin
+from headworks.native.timed_waits import use_monotonic_waits
 from headworks.stage.recompute.messages import Job, Response, StepRequest
 from headworks.stage.recompute.steps import StageSteps
 from headworks.stage.running import tune_garbage_collector
@@ -56,6 +57,7 @@ def main() -> None:
     os.environ.pop(STAGE_VARIABLE, None)  # programs and plugins do not get its credentials
     reload_time_zone()
     tune_garbage_collector()
+    use_monotonic_waits()
     responses, lines = Responses(), SimpleQueue[bytes]()
     threading.Thread(target=_read_lines, args=(lines,), daemon=True).start()
     steps = cache(partial(StageSteps, msgspec.json.decode(lines.get(), type=Job), responses.progress))
