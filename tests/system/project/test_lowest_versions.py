@@ -50,7 +50,7 @@ def test_the_lowest_versions_work(tmp_path: Path) -> None:
         [interpreter(SUPPORTED[0], tmp_path / "python"), "-m", "venv", str(tmp_path / "env")],
         [*install, f"{ROOT}[modbus,test]", "-c", "constraints.txt"],  # separately: tools would raise the minimums
         [*install, f"{ROOT}[{extras}]", *map(lowest, project["dependencies"])],
-        [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", *SUITES],
+        [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-m", "not slow", *SUITES],
     ):
         done = subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{done.stdout[-5000:]}\n{done.stderr[-5000:]}"

@@ -37,6 +37,7 @@ from headworks.home import Layout
 from headworks.model.stage.positions import Position
 from headworks.streams.log.record_batch import Record
 from support.routes import route, target_at
+from support.tidy import ROOT
 from support.waiting import wait_for
 
 TODAY_MS = int(time.time()) // 86_400 * DAY_MS
@@ -275,7 +276,7 @@ assert "pyarrow" not in sys.modules and not target.warning
 def test_a_rare_archive_writes_merges_and_expires_without_importing_pyarrow(archive):
     archive.fill(30, 5, 0)
     command = [sys.executable, "-c", RARE_ARCHIVE, str(archive.path), str(ago(0))]
-    subprocess.run(command, env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}, check=True)
+    subprocess.run(command, env={**os.environ, "PYTHONPATH": str(ROOT / "tests")}, check=True)
     assert archive.numbers() == [1, 2, 3]
     assert archive.names()[0][0] == day_of(ago(5))
 
