@@ -32,13 +32,22 @@ def cache(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def make_dist(source: Path, build: Build) -> Build:
     if not build.package.exists():
         command = [sys.executable, "-m", "artifacts", "--source", source, "--output", build.directory]
-        subprocess.run(command, cwd=source / "scripts", check=True)
+        env = {**os.environ, "PYTHONPATH": str(source / "src")}
+        subprocess.run(command, cwd=source / "scripts", env=env, check=True)
     return build
 
 
 @pytest.fixture(scope="session")
 def current(cache: Path) -> Build:
     return make_dist(ROOT, Build(cache / "current", __version__))
+
+
+@pytest.fixture(scope="session")
+def previous(cache: Path, tmp_path_factory: pytest.TempPathFactory) -> Build:
+    """Release 0.5.0, whose bundle has Python 3.13."""
+    source = tmp_path_factory.mktemp("previous")
+    subprocess.run(["sh", "-ec", f"git -C {ROOT} archive 508334bc | tar -x"], cwd=source, check=True)
+    return make_dist(source, Build(cache / "previous", "0.5.0"))
 
 
 @pytest.fixture(scope="session")

@@ -89,6 +89,27 @@ def test_updates_keep_extras_and_running_units(current: Build, newer: Build, bar
     check_load(run, "after a restart")
 
 
+@pytest.mark.parametrize("method", ["self-update", "installer"])
+def test_an_update_replaces_an_older_python(method: str, previous: Build, current: Build, bare: Machine) -> None:
+    run = partial(as_ann, bare)
+    write_load(bare.root / "srv/load")
+    write_app(bare.root / "srv/shop", "python")
+    run(f"sh {upload(bare, previous.bundle)} --extras mqtt; hw up /srv/load --wait; hw deploy /srv/shop")
+    before = pids(run)
+    version = upload(bare, current.bundle)
+    if method == "installer":
+        run(f"sh {version}")
+        version = f"{PREFIX}/current"
+    assert "the interpreter changes from python3.13" in run(f"hw self-update {version} --healthy-for 2 2>&1")
+    run("~/.headworks/headworks/runtime/python/first/python -c 'import paho, sys; assert sys.version_info > (3, 15)'")
+    check_load(run, "on the newer Python")
+    assert pids(run) == before
+    run("hw run shop/write; hw down; hw up -d; hw run shop/write")
+    check_load(run, "after a restart")
+    run("hw rollback headworks; hw run shop/write")
+    check_load(run, "after a rollback")
+
+
 def test_switching_installations_keeps_apps_and_extras(current: Build, newer: Build, bare: Machine) -> None:
     run = partial(as_ann, bare)
     write_load(bare.root / "srv/load")

@@ -12,6 +12,7 @@ from support.debian_machines import Machine, plain_machine
 from support.debian_programs import fetched
 from support.release_artifacts import Build, check_load, pids, upload, write_app, write_load
 from support.tidy import ROOT
+from support.wheels import debian_wheels
 
 pytestmark = pytest.mark.timeout(1800)
 RELEASED = "d0bffccb"  # 0.3.0, which has no package
@@ -24,8 +25,8 @@ def released(cache: Path) -> Path:
     kit = cache / RELEASED
     if not (kit / "debs").exists():
         kit.mkdir(exist_ok=True)
-        wheels = f"{ROOT}/.venv/bin/python -m pip wheel -q --use-pep517 -c {ROOT}/constraints.txt -w wheels ."
-        subprocess.run(["sh", "-ec", f"git -C {ROOT} archive {RELEASED} | tar -x; {wheels}"], cwd=kit, check=True)
+        subprocess.run(["sh", "-ec", f"git -C {ROOT} archive {RELEASED} | tar -x"], cwd=kit, check=True)
+        debian_wheels(kit / "wheels", [str(kit)])
         shutil.copytree(fetched("nginx", "nginx-common", "libnginx-mod-stream"), kit / "debs")
     return kit
 
