@@ -22,7 +22,7 @@ from headworks.operations.services import conda
 from support.time_limits import Deadline
 
 ROOT = Path(__file__).resolve().parents[2]
-PYTHON_VERSION = "3.15"
+PYTHON_VERSION = "3.14"
 EXTRAS = "avro", "kafka", "modbus", "mqtt", "opcua", "parquet", "postgresql", "query", "serial"
 TOOLS = "pip", "pytest", "pytest-timeout"
 SEARCH_PATH = f"/usr/lib/wine:{os.environ['PATH']}"  # Debian's location of wine64
