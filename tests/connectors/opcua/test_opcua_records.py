@@ -7,9 +7,11 @@ from random import Random
 from typing import Any
 
 import msgspec
+import pytest
+from asyncua import ua
 
 from headworks.connectors.opcua.runtime.change_records import ChangeColumns
-from headworks.connectors.opcua.runtime.session import Circumstances, stored_value
+from headworks.connectors.opcua.runtime.session import Circumstances, decode, stored_value
 from headworks.connectors.opcua.runtime.subscription import Updates
 from headworks.connectors.opcua.runtime.variables import Variable
 from headworks.stage.signals.device_time import stamp
@@ -83,3 +85,18 @@ def test_a_change_does_not_precede_the_first_value_that_came_before_it() -> None
     updates = Updates([variable] * 3, [1.0, 2.0, 3.0], [Circumstances("Good", at) for at in times], [False, True, True])
     records = ChangeColumns(updates, NOW_MS).frame((), 0.0)
     assert [(record.timestamp_ms - NOW_MS, record.headers) for record in records] == [(0, ()), (0, ()), (200, ())]
+
+
+@pytest.mark.parametrize(
+    ("uri", "server", "expected"),
+    [
+        (None, 0, 'null,"ServerIndex":0'),
+        ('urn:"a"', 0, r'"urn:\"a\"","ServerIndex":null'),
+        ("urn:a", 3, '"urn:a","ServerIndex":3'),
+    ],
+)
+def test_an_expanded_node_id_has_the_text_of_0_5_0(uri: str | None, server: int, expected: str) -> None:
+    node_id, kind = ua.ExpandedNodeId(5, 2, ua.NodeIdType.FourByte, uri, server), ua.VariantType.ExpandedNodeId
+    text = f'{{"Identifier":5,"NamespaceIndex":2,"NodeIdType":1,"NamespaceUri":{expected}}}'
+    assert decode(ua.DataValue(ua.Variant(node_id, kind))).value == text
+    assert decode(ua.DataValue(ua.Variant([node_id] * 2, kind))).value == f"[{text},{text}]"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import re
 import time
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -46,6 +47,7 @@ CELL_CHARS_MAX = 60
 FAILURES = (OSError, ValueError, InvalidSignature, UaError)  # of a session
 _CHANNEL_FAILURES = ("BadSecureChannel", "BadTcp", "BadConnectionClosed", "BadCommunicationError")
 _NO_TIME_YEAR = 1601
+_OMITTED_SERVER = re.compile(r'("NamespaceUri":"(?:[^"\\]|\\.)*","ServerIndex":)0}')
 OVERFLOW_BITS = 0x480  # of a status code: the server has dropped earlier changes
 Value = float | str | None
 
@@ -110,12 +112,19 @@ def decode(data: ua.DataValue) -> Reading:
     elif isinstance(value, ua.LocalizedText):
         value = value.Text
     elif not isinstance(value, int | float | str | None):
-        plain = msgspec.to_builtins(value, enc_hook=str)
-        value = plain if isinstance(plain, str) else msgspec.json.encode(plain).decode()
+        value = _text_of(value)
     if isinstance(value, str):
         value = value.encode(errors="replace").decode()  # asyncua keeps invalid bytes as surrogates
     source_time = data.SourceTimestamp if data.SourceTimestamp and data.SourceTimestamp.year > 1601 else None
     return Reading(value, name, source_time, code & OVERFLOW_BITS == OVERFLOW_BITS)
+
+
+def _text_of(value: object) -> str:
+    """Arrays and structures are JSON. An ExpandedNodeId with only a URI has the server `null`, not asyncua's 0."""
+    plain = msgspec.to_builtins(value, enc_hook=str)
+    if isinstance(plain, str):
+        return plain
+    return _OMITTED_SERVER.sub(r"\1null}", msgspec.json.encode(plain).decode())
 
 
 class OpcUaSession:
