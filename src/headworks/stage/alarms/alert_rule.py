@@ -206,7 +206,7 @@ class AlertRule:
         if is_valid:
             self.store.put(_TOPIC, _encode(replace(old, has_matched=False)))
         else:
-            HeldFields(self._spec, self._sql, self.store).clear()
+            HeldFields(self._spec, self._sql, self.store, old).clear()
             self.store.put(_TIMES, None)
             self.store.put(_TOPIC, _encode(Timers(KeySubject(), serial=old.serial)))
 
@@ -218,7 +218,7 @@ class AlertRule:
         self._saved_at = self.timers.now
         self.timers.has_matched |= self.has_subjects()  # version 0.3.0 did not store it
         self._times = KeyTimes(self.store)
-        self._held = HeldFields(self._spec, self._sql, self.store)
+        self._held = HeldFields(self._spec, self._sql, self.store, self.timers)
         self._split = SplitFields(self._spec, self.timers)
         self._restored_ms = dict(self._times.by_key) if self.is_starting else {}
         self.is_current = False  # whether records are applied as they arrive, and not from a backlog
@@ -703,6 +703,7 @@ class AlertRule:
                     subject.fired_at, subject.violation = 0.0, None
                     del self._listed_at[key]
                 self._put(key, subject)
+        self._held.forget_silent(now)
         self._undecided.update_warning(timers.now)
         if self._sql.has_seen_all_fields:
             timers.complete = self._definition

@@ -25,11 +25,13 @@ from headworks.records.typed_records import decode_fields, encode_exact
 from headworks.stage.alarms.current_values import CurrentValue, CurrentValues
 from headworks.stage.alarms.frame_subjects import subject_of
 from headworks.stage.alarms.late_runs import is_resent
+from headworks.stage.alarms.subjects import Timers
 from headworks.stage.alarms.verdicts import Evaluator
 from headworks.stage.transforms.state_store import StateStore
 from headworks.streams.log.record_batch import Record
 
 HELD_PREFIX = b"fields"  # followed by the subject
+SCANS_PER_LIFETIME = 20  # for silent keys, in each `forget_after`
 
 
 class Reading(msgspec.Struct, array_like=True, gc=False):
@@ -48,6 +50,7 @@ class Held(msgspec.Struct, array_like=True, gc=False):
 
     newest: _Readings = {}
     late: _Readings = {}
+    seen_at: float = 0.0  # its latest record, on the rule's clock
 
 
 _decode, _encode = msgspec.msgpack.Decoder(Held).decode, msgspec.msgpack.Encoder().encode
@@ -56,8 +59,9 @@ _decode, _encode = msgspec.msgpack.Decoder(Held).decode, msgspec.msgpack.Encoder
 class HeldFields:
     """Without `hold_fields`, it changes no record. It deletes the stored values that the rule no longer reads."""
 
-    def __init__(self, spec: RuleSpec, sql: Evaluator, store: StateStore) -> None:
-        self._spec, self._sql, self._store = spec, sql, store
+    def __init__(self, spec: RuleSpec, sql: Evaluator, store: StateStore, timers: Timers) -> None:
+        self._spec, self._sql, self._store, self._timers = spec, sql, store, timers
+        self._scan_at = 0.0
         self._names = set[str]()
         if spec.hold_fields:
             shown = (name.casefold() for name, _ in re.findall(PLACEHOLDER, spec.message))
@@ -67,7 +71,7 @@ class HeldFields:
             is_watched = spec.by or fnmatchcase(subject[1:].decode(errors="replace"), spec.key or "*")
             kept = self._names if is_watched else set()
             parts = ({name: part[name] for name in part if name in kept} for part in (held.newest, held.late))
-            self._save(subject, Held(*parts))
+            self._save(subject, Held(*parts, seen_at=held.seen_at))
 
     def completed(self, records: Sequence[Record]) -> Sequence[Record]:
         """Store the values of the records, and add those that they lack."""
@@ -80,9 +84,11 @@ class HeldFields:
         if record.value is None:
             self.forget(subject_of(record))
             return record
-        if not (sent := self._readings_of(record)) or (subject := self._subject_of(record)) is None:
+        sent = self._readings_of(record)
+        if not (sent or self._spec.forget_s) or (subject := self._subject_of(record)) is None:
             return record
         held = self._load(subject)
+        held.seen_at = self._timers.now
         is_live = not (HISTORICAL in record.headers or is_resent(record))
         for name, reading in sent.items():
             newest_ms = held.newest[name].time_ms if name in held.newest else 0
@@ -94,6 +100,8 @@ class HeldFields:
             elif is_live:
                 held.late[name] = reading
         self._save(subject, held)
+        if not sent:
+            return record
         is_behind = is_late(order_ms(record), max(reading.time_ms for reading in held.newest.values()))
         readings = held.newest | held.late if is_behind else held.newest
         return _with_readings(record, {name: reading for name, reading in readings.items() if name not in sent})
@@ -104,13 +112,16 @@ class HeldFields:
             return current
         newest, found = dict[bytes, CurrentValue](), dict[bytes, _Readings]()
         for value in current.values:
-            if (subject := self._subject_of(value.record)) is not None:
+            is_forgotten = 0 < self._spec.forget_s <= value.device.age_s
+            if not is_forgotten and (subject := self._subject_of(value.record)) is not None:
                 newest[subject] = value
                 found.setdefault(subject, {}).update(self._readings_of(value.record))
         values = []
         for subject, value in newest.items():
             held = self._load(subject)
             live = {name: reading for name, reading in held.newest.items() if reading.time_ms}
+            if not held.newest:
+                held.seen_at = self._timers.now
             held.newest |= found[subject] | live
             self._save(subject, held)
             values.append(CurrentValue(_with_readings(value.record, held.newest), value.device, is_ordered=True))
@@ -122,12 +133,19 @@ class HeldFields:
         readings = held.newest | held.late
         for reading in readings.values():
             reading.time_ms = min(reading.time_ms, time_ms)
-        self._save(subject, Held(readings))
+        self._save(subject, Held(readings, seen_at=held.seen_at))
 
     def forget(self, *subjects: bytes) -> None:
         """Delete the values of these keys."""
         for subject in subjects:
             self._store.put(HELD_PREFIX + subject, None)
+
+    def forget_silent(self, now: float) -> None:
+        """Delete the values of the keys that have sent nothing for `forget_after`."""
+        lifetime_s = self._spec.forget_s
+        if lifetime_s and now >= self._scan_at:
+            self._scan_at = now + lifetime_s / SCANS_PER_LIFETIME
+            self.forget(*(subject for subject in self._subjects() if now - self._load(subject).seen_at >= lifetime_s))
 
     def clear(self) -> None:
         """Delete the values of all keys."""

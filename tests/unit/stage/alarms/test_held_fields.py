@@ -193,6 +193,24 @@ def test_values_are_deleted_with_their_device_or_the_setting():
     assert rule.send(WARM) == []
 
 
+@pytest.mark.parametrize(("silent_s", "expected"), [(DAY_S - 10, ["firing"]), (DAY_S + 10, [])])
+def test_the_values_of_a_silent_key_are_forgotten(silent_s, expected):
+    settings = {"hold_fields": True, "forget_s": DAY_S}
+    rule = Rule(**settings)
+    rule.wait(5 * DAY_S)
+    rule.send(WARM, gap_s=silent_s / 2)
+    rule.restart(**settings)
+    rule.wait(silent_s / 2)
+    assert any(key.startswith(b"fields") for key in rule.rule.store.entries) == bool(expected)
+    assert rule.send(OPEN) == expected
+
+
+def test_any_record_of_a_key_keeps_its_values():
+    rule = Rule(hold_fields=True, forget_s=DAY_S)
+    rule.send(WARM, *[{"battery": 80}] * 5, gap_s=DAY_S / 2)
+    assert rule.send(OPEN) == ["firing"]
+
+
 def test_the_setting_reaches_the_rule(tmp_path):
     rules = "{r: {topic: readings, when: a * b > 1, hold_fields: true}}"
     text = f"platform: plant\ntopics: {{readings: {{}}}}\nalerts: {{rules: {rules}}}\n"
