@@ -21,6 +21,7 @@ MODBUS = "fields: {v: holding 0 uint16}, to: out, from: 'modbus://plc?every=1s%s
 TABLE = "from: raw, to: 'sqlite:a.db?table=t'"
 POST = "from: raw, to: 'https://example.org/a%s'"
 MQTT = "from: 'mqtt://hub/a', to: out"
+PYTHON_SERVICE = "services: {subject: {command: [%s, simulator.py]}}"
 SLEEP = "command: [sleep, '1']"
 
 
@@ -160,6 +161,10 @@ CASES = [
     ("at its first start", service("upgrade: {smoke: [{exec: [sh, t.sh]}]}"), service()),
     ("records again", f"app: a\n{stage(MQTT)}", stage(MQTT)),
     ("also produce the events", stage(LISTED), f"version: 2\n{stage(LISTED)}"),
+    ("Python 3.15", stage("from: raw, to: out, plugin: scale"), COPY),
+    ("Python 3.15", PYTHON_SERVICE % "python", PYTHON_SERVICE % ".venv/bin/python"),
+    ("asyncua 3", PYTHON_SERVICE % "python", PYTHON_SERVICE % "python3"),
+    ("asyncua 3", PYTHON_SERVICE % "python", f"backup: {{to: /srv/backups}}\nservices: {{a: {{use: redis}}}}\n{COPY}"),
 ]
 ROWS = [change for changes in CHANGES.values() for change in changes]
 

@@ -270,3 +270,20 @@ def is_offsite_backup(unit: UnitSpec) -> bool:
 def runs_old_python(unit: UnitSpec) -> bool:
     """Whether the command names an interpreter that is too old for Headworks itself."""
     return any(PurePath(word).name in ("python3.9", "python3.10") for word in unit.command)
+
+
+def has_plugin(unit: UnitSpec) -> bool:
+    """Whether a stage transforms its records with a plugin."""
+    return unit.stage is not None and bool(unit.stage.plugin)
+
+
+def python_programs(platform: PlatformSpec) -> list[str]:
+    """The units that run the user's own code with the interpreter and the packages of Headworks."""
+    return [
+        name
+        for name, unit in platform.units.items()
+        if unit.command[:1] == ("python",)
+        and not any(word.startswith("headworks.") for word in unit.command)
+        and unit.container is None
+        and platform.service_of(unit) is None
+    ]

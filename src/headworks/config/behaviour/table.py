@@ -224,7 +224,7 @@ CHANGES = {  # by the release that made them
         BehaviourChange(
             "bundle and package",
             "the bundle and the package run Python 3.13. If you switch to one of them, reinstall the plugin.",
-            units(lambda unit: unit.stage and unit.stage.plugin),
+            units(affected.has_plugin),
         ),
     ),
     "0.5.0": (
@@ -421,6 +421,16 @@ CHANGES = {  # by the release that made them
             "failed releases",
             "after an automatic rollback, a stage processes the rejected release's records again, or reports them.",
             platform_if(affected.has_app_with_stage),
+        ),
+        BehaviourChange(
+            "bundle and package",
+            "the bundle and the package run Python 3.15. With them, reinstall plugins and packages added to `python`.",
+            lambda platform: affected.python_programs(platform) + units(affected.has_plugin)(platform),
+        ),
+        BehaviourChange(
+            "protocol libraries",
+            "`python` has asyncua 3, pymodbus 3.17 and bacpypes3 0.2. If the program imports one, check it.",
+            affected.python_programs,
         ),
     ),
 }
