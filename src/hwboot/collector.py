@@ -75,7 +75,8 @@ class Collector:
 
     def close(self) -> None:
         """Close the epoll instance. The standby inherits or closes all other descriptors."""
-        self._poll.close()
+        with suppress(OSError):  # a standby that died while taking over has already closed it
+            self._poll.close()
 
     def _spares(self) -> list[str]:
         """The pairs that no run uses yet. A killed collector may not have reported them to boot as open."""
