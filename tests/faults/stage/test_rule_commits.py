@@ -202,3 +202,13 @@ def test_a_stop_commits_the_deferred_position(line, monkeypatch):
     rule._route.stopping.set()
     thread.join(TIMEOUT_S)
     assert (position(line, rule), rule.counts.received) == (2, 2)
+
+
+def test_a_report_identifies_the_keys_of_its_warning(line, monkeypatch):
+    """Otherwise the next report seems to add them, which repeats the alert."""
+    stage, reported = line.run(sql="", rule=RuleSpec("hot", when="n > high")), []
+    step_until(stage, lambda: stage.alarms)
+    monkeypatch.setattr(stage._reports, "send", lambda: reported.append((stage.warning, stage.alarms.undecided)))
+    line.send(9)
+    step_until(stage, lambda: "cannot check" in stage.warning)
+    assert [len(undecided) for warning, undecided in reported if "cannot check" in warning] == [1]

@@ -137,6 +137,12 @@ def _warns_of_missing_limit(difference: PlantDifference) -> bool:
     return name.endswith(f" {LIMIT_ALERT}") and not old
 
 
+def _warns_once_of_missing_limit(difference: PlantDifference) -> bool:
+    """On a busy machine, 0.5.0 reports the warning before its keys, and then takes them for further ones."""
+    name, old, new, _ = difference
+    return name.endswith(f" {LIMIT_ALERT}") and (old, new) == (["AlertRaised", "AlertRepeated"], ["AlertRaised"])
+
+
 def _restores_alert_of_list(difference: PlantDifference) -> bool:
     """Its acknowledgement also covers the device."""
     events = ["AlertRaised", "AlertTaken", "AlertSolved"]
@@ -203,6 +209,7 @@ RELEASED_BREAKS: Changes = {
 PLANT_CORRECTIONS: dict[tuple[str, str], Callable[[PlantDifference], bool]] = {
     ("0.6.0", "device alerts"): _restores_alert_of_list,
     ("0.6.0", "late records"): _ignores_old_readings,
+    ("0.6.0", "limit warnings"): _warns_once_of_missing_limit,
     ("0.6.0", "invalid readings"): _marks_doubtful_readings,
     ("0.5.0", "device alerts"): _reports_each_device,
     ("0.5.0", "device clocks"): _orders_by_arrival,

@@ -16,7 +16,7 @@ import pytest
 from support.cli import site
 from support.differential import NEXT, RELEASES
 from support.differential.changes import TOPIC_CORRECTIONS, PlantDifference, is_listed_for_plant, is_same
-from support.differential.incidents import ACKNOWLEDGEMENT, DEVICE_ALERT, LIST_ALERT, TASK_RUNS, Incidents
+from support.differential.incidents import ACKNOWLEDGEMENT, DEVICE_ALERT, LIMIT_ALERT, LIST_ALERT, TASK_RUNS, Incidents
 from support.differential.irregular_topic import RULES, run_topic
 from support.differential.plant import run_shift, running_devices
 from support.differential.plant_results import Platform, Results, results_of
@@ -167,6 +167,10 @@ def test_a_changed_alert_is_a_correction_only_if_it_is_right() -> None:
     assert not described({"0.4.0": of_list, "0.5.0": {f"messages {DEVICE_ALERT}": messages}})
     assert described({"0.4.0": of_list, "0.5.0": {f"messages {DEVICE_ALERT}": messages[:1]}})
     assert described({"0.4.0": of_list, "0.5.0": {}})
+
+    once, twice = ({f"messages {LIMIT_ALERT}": kinds} for kinds in (["AlertRaised"], ["AlertRaised", "AlertRepeated"]))
+    assert not described({"0.5.0": twice, "0.6.0": once})
+    assert described({"0.5.0": once, "0.6.0": twice})
 
     assert not described({"0.5.0": {ACKNOWLEDGEMENT: [4]}, "0.6.0": {ACKNOWLEDGEMENT: [0]}})
     assert described({"0.5.0": {ACKNOWLEDGEMENT: [4]}, "0.6.0": {ACKNOWLEDGEMENT: [1]}})

@@ -93,7 +93,8 @@ class RuleDelivery(StatefulDelivery):
 
     @property
     def alarms(self) -> Alarms | None:
-        return self._alarms
+        """`undecided` must be as recent as `warning`, or the next report would repeat the warning's alert."""
+        return self._alarms and replace(self._alarms, undecided=self._rule.undecided)
 
     @property
     def announces_news(self) -> bool:
@@ -407,4 +408,4 @@ class RuleDelivery(StatefulDelivery):
         self._reports.send()
         if self._rule.alarms is not None and self._reports.retiring.keys() <= applied.keys():
             is_idle = self._has_read_backlog and not (self._rule.has_subjects() or self._rule.is_starting)
-            self._alarms = replace(self._rule.alarms, is_idle=is_idle, undecided=self._rule.undecided)
+            self._alarms = replace(self._rule.alarms, is_idle=is_idle)

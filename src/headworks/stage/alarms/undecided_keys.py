@@ -66,10 +66,10 @@ class UndecidedKeys:
         groups = dict[tuple[str, ...], list[bytes]]()
         for key, fields in self._missing.items():
             groups.setdefault(fields, []).append(key)
+        pairs = (key + b"\0" + field.encode() for key, fields in self._missing.items() for field in fields)
+        self.checksums = tuple(heapq.nsmallest(CHECKSUMS_MAX, map(zlib.crc32, pairs)))  # before the warning
         worst_first = sorted(groups, key=lambda fields: (-len(fields), fields))[:GROUPS_MAX]
         self.warning = "; ".join(_describe(fields, sorted(groups[fields])) for fields in worst_first)
-        pairs = (key + b"\0" + field.encode() for key, fields in self._missing.items() for field in fields)
-        self.checksums = tuple(heapq.nsmallest(CHECKSUMS_MAX, map(zlib.crc32, pairs)))
 
 
 def _describe(fields: tuple[str, ...], keys: list[bytes]) -> str:
