@@ -142,8 +142,9 @@ def test_offsets_of_many_partitions_are_one_request(broker: Running, name: str) 
 
 
 FORKS = """
-import multiprocessing, os, sys
+import multiprocessing, os, sys, warnings
 from headworks.unit.topics import Topics
+warnings.filterwarnings("ignore", ".*is multi-threaded", DeprecationWarning)  # librdkafka has threads
 place, topic = sys.argv[1:]
 topics = Topics(place, "main/a", 60.0)
 def write(number): topics.write(topic, number)

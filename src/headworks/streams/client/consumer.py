@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import sys
 import threading
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -364,7 +365,7 @@ class Consumer:
                 self._cluster.ask(LeaveGroup, leaving)
             except (Unavailable, NotFound, Refused):
                 pass  # the session will time out
-        if self._beats is not None:
+        if self._beats is not None and not sys.is_finalizing():  # a daemon thread can no longer be joined then
             self._beats.join()
             self._beats = None
         self._id = ""

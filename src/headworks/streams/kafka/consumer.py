@@ -9,6 +9,7 @@ processing time is unlimited. Whatever it receives is kept for the next `read`.
 
 from __future__ import annotations
 
+import sys
 import threading
 import time
 from collections import deque
@@ -274,6 +275,6 @@ class ClusterConsumer:
         self._closed.set()
         with self._lock:
             self._leave()
-        if self._thread is not None:
+        if self._thread is not None and not sys.is_finalizing():  # a daemon thread can no longer be joined then
             self._thread.join()
             self._thread = None
