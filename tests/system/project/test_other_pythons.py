@@ -43,7 +43,8 @@ def test_another_python_works(version: str, tmp_path: Path) -> None:
         (["sh", "-c", USE], tmp_path),
     ]
     if version != SUPPORTED[0]:  # test_lowest_versions.py runs them there
-        steps.append(([str(programs / "pytest"), "-q", "-p", "no:cacheprovider", "-m", "not slow", "tests/unit"], ROOT))
+        options = ["-q", "-p", "no:cacheprovider", "-n", "2", "--dist=worksteal", "-m", "not slow"]
+        steps.append(([str(programs / "pytest"), *options, "tests/unit"], ROOT))
     for command, folder in steps:
         done = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{done.stdout[-5000:]}\n{done.stderr[-5000:]}"
