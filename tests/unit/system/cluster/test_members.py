@@ -122,8 +122,9 @@ def test_a_clone_waits_through_restarts_until_it_is_chosen(tmp_path: Path, monke
 
         async with booted("original", 1) as original:
             await until(original.connected_s, "the original")
-            async with booted("clone", 1):
+            async with booted("clone", 1) as clone:
                 await until_claims([("clone1", False)])
+                await until(lambda: clone.claim.state, "the clone to record its claim")  # which follows the store
         await until_claims([])
         async with booted("clone", 2) as clone:
             await until_claims([("clone2", False)])
