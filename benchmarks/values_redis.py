@@ -2,7 +2,7 @@
 
     python benchmarks/values_redis.py [--seconds 60] [--rate 100000] [--stall 2]
 
-The unit calculates a hundred pumping stations with the model behind the example's PLC, and sends their registers with
+The unit calculates a hundred stations with the model of `examples/classic-station`, and sends their registers with
 `unit.values`. This program reads the stream in Redis, and compares the number and the sum of what has arrived with
 what was sent. In the middle the system process is stopped for a while, as on a busy machine.
 
@@ -27,7 +27,7 @@ from headworks import unit
 from headworks.values.redis import READINGS
 
 ROOT = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "examples" / "station")]
+sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "examples" / "classic-station")]
 
 STATIONS = 100
 CYCLE = 4  # the reads per simulation step, which costs more than sending
