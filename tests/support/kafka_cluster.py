@@ -164,7 +164,7 @@ def make_certificates(folder: Path) -> None:
     new = ["openssl", "req", "-nodes", "-newkey"]
     curve = ["ec", "-pkeyopt", "ec_paramgen_curve:P-256"]  # an RSA key takes most of a second, so only one is RSA
     authority = ["-x509", "-days", "2", "-subj", "/CN=test authority", "-keyout", "ca.key", "-out", "ca.pem"]
-    _openssl(folder, *new, *curve, *authority)
+    _openssl(folder, *new, *curve, *authority, "-addext", "keyUsage=critical,keyCertSign")  # for strict clients
     for name, key in (("node", curve), ("client", ["rsa:2048"])):
         _openssl(folder, *new, *key, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.csr")
         sign = ["openssl", "x509", "-req", "-days", "2", "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial"]
