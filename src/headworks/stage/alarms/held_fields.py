@@ -70,8 +70,8 @@ class HeldFields:
             held = self._load(subject)
             is_watched = spec.by or fnmatchcase(subject[1:].decode(errors="replace"), spec.key or "*")
             kept = self._names if is_watched else set()
-            parts = ({name: part[name] for name in part if name in kept} for part in (held.newest, held.late))
-            self._save(subject, Held(*parts, seen_at=held.seen_at))
+            newest, late = ({name: part[name] for name in part if name in kept} for part in (held.newest, held.late))
+            self._save(subject, Held(newest, late, held.seen_at))
 
     def completed(self, records: Sequence[Record]) -> Sequence[Record]:
         """Store the values of the records, and add those that they lack."""
