@@ -193,14 +193,15 @@ def test_values_are_deleted_with_their_device_or_the_setting():
     assert rule.send(WARM) == []
 
 
-@pytest.mark.parametrize(("silent_s", "expected"), [(DAY_S - 10, ["firing"]), (DAY_S + 10, [])])
+@pytest.mark.parametrize(("silent_s", "expected"), [(DAY_S - 10, ["firing"]), (DAY_S, [])])
 def test_the_values_of_a_silent_key_are_forgotten(silent_s, expected):
     settings = {"hold_fields": True, "forget_s": DAY_S}
     rule = Rule(**settings)
     rule.wait(5 * DAY_S)
     rule.send(WARM, gap_s=silent_s / 2)
     rule.restart(**settings)
-    rule.wait(silent_s / 2)
+    for _ in range(2):
+        rule.wait(silent_s / 4)
     assert any(key.startswith(b"fields") for key in rule.rule.store.entries) == bool(expected)
     assert rule.send(OPEN) == expected
 
