@@ -6,6 +6,7 @@
 Each program processes the same backlog from the embedded broker. CPU time runs from the start of its process until its
 output is complete, and excludes the broker. Every output is compared with the expected values.
 The workloads in `BASELINES` are compared with a simpler stage, in place of the loop.
+Quix Streams has no build for Python 3.15, so use 3.14 or `--no-quix`.
 
 Read next: stage_workloads.py, stage_loop.py, stage_quix.py.
 """
@@ -41,7 +42,7 @@ from support.processes import started
 from support.waiting import wait_for
 
 HERE = Path(__file__).resolve().parent
-QUIX_VERSION = "3.28.1"
+QUIX_VERSION = "3.28.2"
 POLL_S, RUN_S_MAX = 0.5, 600
 BASELINES = {"fields": "copy", "state": "sql"}
 PROGRAMS = ("stage", "loop", "quix")
