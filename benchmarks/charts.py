@@ -61,6 +61,7 @@ def main() -> None:
             tab = new_tab(browser, here.hw("console").good().out.strip())
             for view in ("first", "repeated"):
                 tab.open("topics")
+                tab.page.wait_for_function("() => !document.querySelector('figure canvas')")
                 before_s, began = chart_cpu_s(here), time.monotonic()
                 tab.page.evaluate(f"location.hash = '#/{source}?chart=value.celsius'")
                 tab.page.wait_for_function("() => document.querySelector('figure canvas')")
