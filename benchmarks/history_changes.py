@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import subprocess
 import sys
 import time
@@ -35,14 +34,18 @@ topics: {readings: {}, busy: {}}
 stages: {keep: {from: readings, to: 'parquet:archive'}, a: {from: busy, to: 'parquet:today'}}
 """
 METERS, BUSY_KEYS = 300, 7300
+LAUNCHER = """
+import resource, subprocess, sys
+subprocess.run(sys.argv[1:], stdout=subprocess.DEVNULL, check=True)
+usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+print(usage.ru_utime + usage.ru_stime, usage.ru_maxrss)
+"""
 
 
 def cost(*command: str | Path) -> tuple[float, int]:
-    """CPU seconds, and peak megabytes."""
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-        _, status, usage = os.wait4(process.pid, 0)
-    assert status == 0, command
-    return usage.ru_utime + usage.ru_stime, usage.ru_maxrss // 1024
+    """CPU seconds, and peak megabytes. A child inherits the peak of its parent, so a small process starts it."""
+    cpu_s, peak_kib = subprocess.check_output([sys.executable, "-S", "-c", LAUNCHER, *command]).split()
+    return float(cpu_s), int(peak_kib) // 1024
 
 
 def duckdb_cost(sql: str) -> tuple[float, int]:

@@ -1,6 +1,6 @@
 """The energy of each meter and shift, beside one DuckDB query and pandas.
 
-    python benchmarks/reports.py
+    python benchmarks/reports.py --pandas
 
 Meters report every minute, one reading in 100 is lost, and the days are merged. `hw report` also computes the coverage
 and checks each step of the counter; the peers only interpolate it at the ends of the shifts. All results must be equal.
@@ -12,8 +12,8 @@ from __future__ import annotations
 import argparse
 import sys
 import time
+from collections.abc import Mapping
 from datetime import date, timedelta
-from importlib.util import find_spec
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
@@ -21,6 +21,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 import duckdb
 import machine
 from history_changes import cost
+from peers import call
 
 from headworks.client import Client
 from headworks.historian.reports.ranges import ReportRequest
@@ -30,6 +31,7 @@ from headworks.history.files.parquet_columns import TIME
 from support.cli import HW, Site, site
 from support.waiting import wait_for
 
+PANDAS_DIRECTORY = Path(__file__).resolve().parent.parent / "build/peers/pandas"
 FIRST_DAY, MARGIN_DAYS = date(2025, 3, 1), 9
 PLATFORM = """
 zone: Europe/Berlin
@@ -88,7 +90,17 @@ def assert_equal(ours: Path, theirs: Path) -> None:
     assert count == len(ours.read_text().splitlines()) - 1 > 0 and difference < 1e-6, (count, difference)
 
 
-def measure(here: Site, meters: int, days: int, *, has_peers: bool) -> str:
+def install_pandas() -> Path:
+    """Return the interpreter of an environment with pandas. In ours, PyArrow would import it for `hw report` too."""
+    python = PANDAS_DIRECTORY / "bin/python"
+    if not python.exists():
+        call(sys.executable, "-m", "venv", PANDAS_DIRECTORY)
+    call(python, "-m", "pip", "install", "--quiet", "pandas", "pyarrow")
+    return python
+
+
+def measure(here: Site, meters: int, days: int, pythons: Mapping[str, str | Path]) -> str:
+    """`pythons` has the interpreter for the program of each peer that runs."""
     archive, ours, theirs = (here.folder / name for name in ("archive", "ours.csv", "theirs.csv"))
     wait_for(archive.exists, "the stage")
     here.hw("stop", "a").good()
@@ -100,12 +112,12 @@ def measure(here: Site, meters: int, days: int, *, has_peers: bool) -> str:
         began_s = time.process_time()
         finished(run_request(Client(here.home), ReportRequest("energy", start, end)))
     cells.append(f"{time.process_time() - began_s:.2f} s")
-    for program, is_installed in ((DUCKDB, True), (PANDAS, bool(find_spec("pandas")))):
-        if not (has_peers and is_installed):
+    for program in (DUCKDB, PANDAS):
+        if program not in pythons:
             cells.append("–")
             continue
         cells.append(
-            "{:.1f} s, {} MB".format(*cost(sys.executable, "-c", program, archive / "*.parquet", start, end, theirs))
+            "{:.1f} s, {} MB".format(*cost(pythons[program], "-c", program, archive / "*.parquet", start, end, theirs))
         )
         assert_equal(ours, theirs)
     return f"| {days} days of {meters} meters | {' | '.join(cells)} |"
@@ -115,13 +127,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--year", action="store_true", help="add a year of 300 meters, without the peers")
     parser.add_argument("--meters", type=int, default=200, help="of the month")
+    parser.add_argument("--pandas", action="store_true", help="install pandas, and compare with it too")
     options = parser.parse_args()
+    pythons: dict[str, str | Path] = {DUCKDB: sys.executable} | ({PANDAS: install_pandas()} if options.pandas else {})
     print(f"{machine.describe()}\n\n| CPU time, peak memory | first | repeated | resident | DuckDB | pandas |")
     print("|---" * 6 + "|")
     for meters, days in [(options.meters, 31), *([(300, 365)] if options.year else [])]:
         with site() as here:
             here.up(PLATFORM)
-            print(measure(here, meters, days, has_peers=days < 365), flush=True)
+            print(measure(here, meters, days, pythons if days < 365 else {}), flush=True)
 
 
 if __name__ == "__main__":
