@@ -46,11 +46,12 @@ def test_the_lowest_versions_work(tmp_path: Path) -> None:
     env["TEST_GATE"] = "1"  # the model tests run all their seeds in their own shard
     install = [python, "-m", "pip", "install", "-q", "--no-compile", "-e"]  # few modules are ever imported
     extras = ",".join(project["optional-dependencies"].keys() - DEVELOPMENT_EXTRAS)
+    options = ["-q", "-p", "no:cacheprovider", "-n", "2", "--dist=loadfile", "-m", "not slow"]
     for command in (
         [interpreter(SUPPORTED[0], tmp_path / "python"), "-m", "venv", str(tmp_path / "env")],
         [*install, f"{ROOT}[modbus,test]", "-c", "constraints.txt"],  # separately: tools would raise the minimums
         [*install, f"{ROOT}[{extras}]", *map(lowest, project["dependencies"])],
-        [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-m", "not slow", *SUITES],
+        [python, "-m", "pytest", *options, *SUITES],
     ):
         done = subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{done.stdout[-5000:]}\n{done.stderr[-5000:]}"
