@@ -131,6 +131,6 @@ def end_left_behind(mark: str) -> list[str]:
                 command = (folder / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace").strip()
                 os.kill(int(folder.name), signal.SIGKILL)
                 left.append(f"{folder.name} ({command[:80]})")
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue  # already exited, or owned by another user
     return left

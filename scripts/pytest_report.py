@@ -57,7 +57,7 @@ def read_report(report: Path) -> Result:
     """Return the outcomes in a report. A missing or truncated report is a problem."""
     try:
         cases = list(ET.parse(report).iter("testcase"))
-    except (OSError, ET.ParseError):
+    except OSError, ET.ParseError:
         return Result(problems=["pytest wrote no report"])
     result = Result()
     for case in cases:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from headworks.foundation.installer import can_install
 from headworks.home import Layout
+lazy from headworks.connector_api.registry import EXTRAS
 
 MODULES = {  # of the extras that belong to no connector
     "acme": ("acme",),
@@ -23,8 +24,6 @@ MODULES = {  # of the extras that belong to no connector
 
 def all_extras() -> dict[str, tuple[str, ...]]:
     """The modules of every extra, including those that connectors declare."""
-    from headworks.connector_api.registry import EXTRAS
-
     return dict(sorted((MODULES | EXTRAS).items()))
 
 

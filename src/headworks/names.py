@@ -21,6 +21,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
+lazy from difflib import get_close_matches
 
 from headworks.errors import NotFound, Refused
 
@@ -315,8 +316,6 @@ class _Units:
             yield self._spellings[index]
 
     def _suggestion(self, word: str) -> str:
-        from difflib import get_close_matches  # slow to import, and needed only for errors
-
         if any(char in word for char in "*?["):
             return WILDCARD_HINT
         known = [short(unit) for unit in self._by_unit]

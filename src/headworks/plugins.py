@@ -51,7 +51,7 @@ def plugins_in(folder: Path, package: str = "") -> list[InstalledPlugin]:
     for dist in metadata.distributions(path=[str(folder)]):
         try:
             name, entry_points = package_name(dist.metadata["Name"] or ""), dist.entry_points
-        except (OSError, TypeError, ValueError):
+        except OSError, TypeError, ValueError:
             continue
         if package in ("", name):
             plugins += [

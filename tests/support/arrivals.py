@@ -73,7 +73,7 @@ def in_topic(address: str, topic: str) -> Reader:
             if not places:
                 places.update({(topic, part.number): 0 for part in client.topics([topic])[topic].partitions})
             batches = list(client.fetch(places, int(LOOK_S * 1000)))
-        except (NotFound, Unavailable):
+        except NotFound, Unavailable:
             client.close()
             return []
         places.update({(topic, batch.partition): batch.following for batch in batches})

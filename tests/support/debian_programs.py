@@ -33,7 +33,7 @@ def missing_for(package: str) -> list[str]:
     command = ["apt-get", "install", "--simulate", "--no-install-recommends", package]
     try:
         plan = subprocess.run(command, capture_output=True, text=True, check=False, timeout=FETCH_S).stdout
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return []
     return [name for name in re.findall(r"^Inst (\S+)", plan, re.MULTILINE) if name != package]
 
@@ -69,5 +69,5 @@ def _unpack(folder: Path, packages: tuple[str, ...]) -> bool:
 def _run(folder: Path, *command: str) -> bool:
     try:
         return not subprocess.run(command, cwd=folder, capture_output=True, check=False, timeout=FETCH_S).returncode
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False

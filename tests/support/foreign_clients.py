@@ -76,7 +76,7 @@ def _fetched(folder: Path, *commands: list[str]) -> bool:
         for command in commands:
             try:
                 subprocess.run(command, cwd=folder, check=True, timeout=FETCH_S, stdin=subprocess.DEVNULL)
-            except (OSError, subprocess.SubprocessError):
+            except OSError, subprocess.SubprocessError:
                 return False
         (folder / "done").touch()
     return True

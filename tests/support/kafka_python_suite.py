@@ -57,7 +57,7 @@ def fetch_kafka_pythons_tests() -> Journey | None:
         try:
             subprocess.run(fetch, check=True, timeout=FETCH_S, stdin=subprocess.DEVNULL)
             subprocess.run(["tar", "-xzf", f"{name}.tar.gz"], cwd=CACHE, check=True, timeout=FETCH_S)
-        except (OSError, subprocess.SubprocessError):
+        except OSError, subprocess.SubprocessError:
             return None
         (folder / "test" / "__init__.py").touch()
         stand_in.touch()  # written last, to mark completion

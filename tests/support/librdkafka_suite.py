@@ -36,7 +36,7 @@ def fetch_librdkafkas_tests(numbers: Sequence[str] = ()) -> Journey | None:
             if not (tests.parent / "config.h").exists():
                 _fetch(folder, tests.parent)
             runner = _build(tests, numbers)
-        except (OSError, subprocess.SubprocessError):
+        except OSError, subprocess.SubprocessError:
             return None
     return Journey((str(runner), *OPTIONS), tests)
 

@@ -68,7 +68,7 @@ def with_environment(name: str, value: str) -> list[psutil.Process]:
             with open(f"/proc/{pid}/environ", "rb", buffering=0) as variables:
                 if marker in variables.read().split(b"\0") and pid != os.getpid():
                     matching.append(psutil.Process(pid))
-        except (OSError, psutil.NoSuchProcess):
+        except OSError, psutil.NoSuchProcess:
             continue
     return matching
 
@@ -94,7 +94,7 @@ def _end_session(leader: int) -> None:
     """Kill the rest of the process group of a child from `started`."""
     try:
         os.killpg(leader, signal.SIGKILL)
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         pass
 
 

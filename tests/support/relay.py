@@ -53,7 +53,7 @@ class Relay:
                 await asyncio.gather(
                     self._pass_on(reader, far_writer, "requests"), self._pass_on(far_reader, writer, "answers")
                 )
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             pass
         finally:
             self._ends -= ends

@@ -62,6 +62,6 @@ def _pipe() -> int | None:
     try:
         stdout = sys.stdout.fileno()
         mode = os.fstat(stdout).st_mode
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return stdout if stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode) else None

@@ -6,21 +6,16 @@ Read next: `remote/working_copy.py`.
 from __future__ import annotations
 
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING
 
 from headworks.cli.context import CliContext
 from headworks.client import Answer
-
-if TYPE_CHECKING:
-    from headworks.config import Loaded
+lazy from headworks.config import Checks, Loaded, load
 
 FILES_SHOWN_MAX = 50
 
 
 def load_files(cli: CliContext, paths: list[str]) -> Loaded:
     """Load and validate a configuration for the selected home."""
-    from headworks.config import Checks, load
-
     return cli.working_copy.load() if cli.working_copy else load(paths, checks=Checks.here(cli.home))
 
 

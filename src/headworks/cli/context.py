@@ -11,7 +11,8 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Protocol
+from typing import IO, Any, Protocol
+lazy from contextlib import AbstractContextManager
 
 import click
 
@@ -28,12 +29,10 @@ from headworks.home import Layout
 from headworks.host.accounts import become, closed_code, user_of
 from headworks.names import EVERY
 from headworks.native.accounts import effective_uid
-
-if TYPE_CHECKING:
-    from contextlib import AbstractContextManager
-
-    from headworks.config import Loaded, Plan
-    from headworks.foundation.redact import Redactor
+lazy from headworks.cli.yaml_text import yaml_lines
+lazy from headworks.config import Loaded, Plan
+lazy from headworks.foundation.redact import Redactor
+lazy from headworks.host.platform_service import keep_right_to_start
 
 # Responses that `-o jsonl` prints as a single line, even if they contain lists.
 SINGLE_OBJECT_SCHEMAS = ("hw.request/1", "hw.error/1", "hw.validate/1", "hw.status/1", "hw.version/1")
@@ -94,8 +93,6 @@ class CliContext:
             user = user_of(home) if effective_uid() == 0 and not self.stays_root else None
             if user is not None and not closed_code(user):
                 if self.may_start:
-                    from headworks.host.platform_service import keep_right_to_start
-
                     keep_right_to_start(home)
                 become(user)
                 self.switched_user = user.pw_name
@@ -197,8 +194,6 @@ def cannot_write(problem: str) -> str:
 def format_response(response: Mapping[str, Any], form: str, *, pretty: bool = False) -> list[str]:
     """Serialize a response. `jsonl` yields one line for each entry of the response's list."""
     if form == "yaml":
-        from headworks.cli.yaml_text import yaml_lines
-
         return yaml_lines(response)
     if form == "jsonl":
         lists = (

@@ -13,12 +13,11 @@ Read next: `remote/policy.py`, `recorded_commands.py` and `linux_commands.py`, w
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple, TypeVar
 
 import click
 
-if TYPE_CHECKING:
-    from headworks.roles import Role
+lazy from headworks.roles import Role
 
 Command = TypeVar("Command", bound=click.Command)
 # With "by_api", the endpoints record the changes, and the command calls `record_change` for any others.

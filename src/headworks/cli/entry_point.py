@@ -19,6 +19,10 @@ from typing import NoReturn
 from headworks import GARBAGE_OBJECTS
 from headworks.native.accounts import own_new_files
 from headworks.native.terminals import prepare_streams
+lazy from headworks.cli.main import run as run_locally
+lazy from headworks.cli.remote.address import SERVE_OPTION, address_of, is_local, split_home
+lazy from headworks.cli.remote.client import run_remotely
+lazy from headworks.cli.remote.server import serve_account
 
 
 def run() -> NoReturn:
@@ -39,22 +43,14 @@ def run() -> NoReturn:
 
 def _select(arguments: list[str]) -> Callable[[], NoReturn]:
     """Import the local commands, or one side of a remote command."""
-    from headworks.cli.remote.address import SERVE_OPTION, address_of, is_local, split_home
-
     if arguments == [SERVE_OPTION]:
-        from headworks.cli.remote.server import serve_account
-
         return serve_account
     home, rest = split_home(arguments)
     if address := address_of(home):
         if not is_local(rest):
-            from headworks.cli.remote.client import run_remotely
-
             return lambda: sys.exit(run_remotely(address, rest))
         os.environ.pop("HEADWORKS_HOME", None)
         sys.argv[1:] = rest
-    from headworks.cli.main import run as run_locally
-
     return run_locally
 
 

@@ -18,6 +18,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
+lazy from difflib import get_close_matches
 
 import click
 
@@ -33,6 +34,9 @@ from headworks.native.accounts import effective_uid, owner_uid
 from headworks.native.files import open_descriptor
 from headworks.native.signals import deliver_stop_as_sigterm
 from headworks.native.terminals import is_broken_pipe
+lazy from headworks.cli.linux_commands import disable_linux_commands
+lazy from headworks.config.reading.applied_from import current_directory
+lazy from headworks.config.reading.diagnostics import render
 
 # group: {command: (module, short help)}
 COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
@@ -169,8 +173,6 @@ class Commands(click.Group):
         assert isinstance(command, click.Command)
         _apply_deprecations(cmd_name, command)
         if not IS_LINUX:
-            from headworks.cli.linux_commands import disable_linux_commands
-
             disable_linux_commands(command)
         return command
 
@@ -184,8 +186,6 @@ class Commands(click.Group):
             and not args[0].startswith("-")
             and not ctx.resilient_parsing
         ):
-            from difflib import get_close_matches
-
             near = get_close_matches(args[0], _MODULES, n=2)
             guess = f" Did you mean {' or '.join(near)}?" if near else " Run `hw help --all` to list all commands."
             raise click.UsageError(f"Unknown command '{args[0]}'.{guess}", ctx)
@@ -271,13 +271,13 @@ def main(argv: Sequence[str] | None = None, group: click.Command = hw, cli: CliC
     except click.ClickException as error:
         error.show()
         return error.exit_code
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         return Exit.INTERRUPTED
     except RuntimeError as error:
         if str(error) != "Query interrupted":  # DuckDB's replacement for the exception of a signal handler
             raise
         return Exit.TERMINATED if cli.is_terminated else Exit.INTERRUPTED
-    except (OutputClosed, BrokenPipeError):
+    except OutputClosed, BrokenPipeError:
         _discard_stdout()
         return Exit.OK
     except OSError as error:
@@ -308,8 +308,6 @@ def _add_user_hint(cli: CliContext, error: Error) -> None:
 
 def _deleted_cwd_error(error: OSError) -> Error | None:
     """The underlying error, if the command failed because the working directory was deleted."""
-    from headworks.config.reading.applied_from import current_directory
-
     if isinstance(error, FileNotFoundError) and not os.path.isabs(error.filename or ""):
         try:
             current_directory()
@@ -343,8 +341,6 @@ def report(error: Error) -> int:
     """Print an error and its hint on stderr, and return its exit status."""
     red, end = ("\x1b[31m", "\x1b[0m") if wants_colour(sys.stderr) else ("", "")
     if "mistakes" in error.detail:
-        from headworks.config.reading.diagnostics import render
-
         text = render(error, terminal_width(sys.stderr))
     else:
         lines = [f"{red}hw: {error.message}{end}", *(f"  {line}" for line in error.hint.splitlines())]

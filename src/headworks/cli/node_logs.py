@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from headworks.cli.context import CliContext, missing_nodes
 from headworks.client import Client
@@ -11,12 +11,11 @@ from headworks.client.responses import Units, Unreachable
 from headworks.errors import Error, Unavailable
 from headworks.names import EVERY, split_node
 from headworks.nodes.identity import Peer, load
-
-if TYPE_CHECKING:
-    from headworks.client.node_output import AllFollower, Source
-    from headworks.host.output.follower import Follower
-    from headworks.host.output.lines import Line
-    from headworks.host.output.reader import LogQuery
+lazy from headworks.client.node_output import OPEN_S, AllFollower, Source, open_all, past_of_all
+lazy from headworks.host.output.follower import Follower
+lazy from headworks.host.output.lines import Line
+lazy from headworks.host.output.reader import LogQuery
+lazy from headworks.nodes.calls import EDGE_TIMEOUT_S
 
 
 class OtherNodes:
@@ -61,9 +60,6 @@ class OtherNodes:
 
     def _sources(self, names: Sequence[str]) -> list[Source]:
         """The log sources of these instances, or of all instances if `names` is empty."""
-        from headworks.client.node_output import OPEN_S, Source
-        from headworks.nodes.calls import EDGE_TIMEOUT_S
-
         open_s = EDGE_TIMEOUT_S if self._is_single else OPEN_S
         by_node: dict[str, list[str]] = {} if names else {node: [] for node in self._peers}
         for name in names:
@@ -74,8 +70,6 @@ class OtherNodes:
 
     def past(self, local_lines: Iterator[Line], names: Sequence[str], query: dict[str, Any]) -> Iterator[Line]:
         """The local lines and those of these remote instances, merged by time."""
-        from headworks.client.node_output import open_all, past_of_all
-
         opened, failed = open_all(self._identity, self._sources(names), query)
         for source, error in failed.items():
             self._on_node_lost(source.node.name, error)
@@ -85,8 +79,6 @@ class OtherNodes:
 
     def follower(self, local_follower: Follower | None, names: Sequence[str], query: dict[str, Any]) -> AllFollower:
         """Follow the local and the remote output together."""
-        from headworks.client.node_output import AllFollower
-
         return AllFollower(local_follower, self._identity, self._sources(names), query, self._report)
 
     def _on_node_lost(self, node: str, error: Error) -> None:
@@ -101,8 +93,6 @@ def follower_of(
 
     `grep` is the pattern of `query`, as a string.
     """
-    from headworks.host.output.follower import Follower
-
     local_names = [name for name in names if "@" not in name]
     local_follower = Follower(client.home, local_names, query) if local_names or not names else None
     if local_follower is not None and len(local_names) == len(names) and (names or client.node is None):

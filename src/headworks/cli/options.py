@@ -18,6 +18,8 @@ from headworks.foundation.durations import duration
 from headworks.model.label_selectors import read_label
 from headworks.model.supervision.selection import Selector
 from headworks.names import unit_of
+lazy from headworks.client.grant import as_platform
+lazy from headworks.names import short
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 FORMS = ("table", "wide", "json", "jsonl", "yaml", "name")
@@ -60,8 +62,6 @@ def _storing_callback(name: str) -> Callable[[click.Context, click.Parameter, An
 
 def known_names(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Complete unit names, then instance names. Empty if the platform does not respond promptly."""
-    from headworks.names import short, unit_of
-
     cli = context.find_object(CliContext) or CliContext()
     try:
         instances = cli.client(read_s=1.0).at_once().names()
@@ -203,8 +203,6 @@ def fitting(client: Client, choice: Selector, names: Sequence[str]) -> list[str]
 
 def _labels_of(client: Client) -> dict[str, dict[str, str]]:
     """The labels of all units of this node."""
-    from headworks.client.grant import as_platform
-
     with as_platform():
         units = (client.config(everything=True).get("spec") or {}).get("units") or {}
     return {name: unit.get("labels") or {} for name, unit in units.items()}

@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
+lazy import msgspec
 
 from headworks.cli.context import CliContext
 from headworks.client import CHANGE_S, Client
 from headworks.client.grant import as_platform
 from headworks.errors import Error, NotFound, from_dict
-
-if TYPE_CHECKING:
-    from headworks.model.specs import PlatformSpec
+lazy from headworks.model.specs import PlatformSpec
 
 
 def platform_obstacle(client: Client, spec: PlatformSpec) -> Error | None:
     """Ask the system process whether it would accept a configuration. Versions before 0.5.0 cannot tell."""
-    import msgspec
-
     try:
         with as_platform():  # a planner may not apply configurations
             response = client.call("POST", "/v1/config/check", msgspec.to_builtins(spec), timeout_s=CHANGE_S)

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy import msgspec
 
 from headworks.cli.replicated_services import replica_lines
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.foundation.sizes import pluralize
 from headworks.names import short
-
-if TYPE_CHECKING:
-    from headworks.config import Plan
-    from headworks.model.changes import SettingChange
+lazy from headworks.config import Plan
+lazy from headworks.model.changes import SettingChange
 
 STEP_COLOURS = {
     "create": "green",
@@ -32,8 +32,6 @@ RISK_LABELS = {"data": "DATA AT RISK", "protection": "LESS PROTECTION"}
 
 def plan_response(planned: Plan, replicas: list[Answer] | None = None) -> Answer:
     """`hw.plan/1`."""
-    import msgspec
-
     changes, topics = msgspec.to_builtins(planned.changes), msgspec.to_builtins(planned.topics)
     fields = {"token": planned.token, "changed": planned.changed, "changes": changes, "topics": topics}
     if replicas:
@@ -73,10 +71,6 @@ def _all_settings(planned: Plan, replicas: list[Answer] | None) -> list[SettingC
 
 def settings_in(entries: Sequence[Any]) -> list[SettingChange]:
     """Convert the settings of a response."""
-    import msgspec
-
-    from headworks.model.changes import SettingChange
-
     return msgspec.convert(entries, list[SettingChange])
 
 

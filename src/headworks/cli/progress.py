@@ -121,7 +121,7 @@ def print_last_output(cli: CliContext, client: Client, names: Sequence[str]) -> 
             if last is None:  # any output predates its removal from the configuration
                 continue
             print_output_of(Listener(cli.message), client, last["id"])
-        except (Error, ValueError):  # it was removed or has no output, or the platform is unavailable
+        except Error, ValueError:  # it was removed or has no output, or the platform is unavailable
             continue
 
 

@@ -6,16 +6,16 @@ import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from headworks.cli.declaration import Declaration, declaration_of
 from headworks.errors import Conflict, Denied, Error, NotFound, Refused
 from headworks.exit_codes import Exit, OutputClosed
-
-if TYPE_CHECKING:
-    from headworks.client.changes import DirectChange
+lazy from headworks import deprecations
+lazy from headworks.client.changes import DirectChange
+lazy from headworks.foundation.addresses import strip_credentials
 
 _PREVIEWS = ("only_plan", "only_print", "only_wait", "dry_run", "list")
 # Besides flags and numbers, only these parameters are recorded. Others may hold data or secrets.
@@ -45,8 +45,6 @@ def subjects_of(parameters: Mapping[str, Any]) -> list[str]:
 
 def command_name(context: click.Context) -> str:
     """The current name of a command, such as `topic rm`."""
-    from headworks import deprecations
-
     words: list[str] = []
     while context.parent is not None:
         words.insert(0, str(context.command.name))
@@ -70,8 +68,6 @@ class CommandRecord:
         self._is_expected = False
         name = command_name(context)
         if is_recorded_here(name, declaration_of(context.command), context.params):
-            from headworks.client.changes import DirectChange
-
             self._change = DirectChange(home, name, subjects_of(context.params), details=" ".join(_details(context)))
             self._change.begin()
 
@@ -123,7 +119,5 @@ def _details(context: click.Context) -> Iterator[str]:
 
 
 def _words(value: Any) -> list[str]:
-    from headworks.foundation.addresses import strip_credentials
-
     words = map(str, value if isinstance(value, tuple | list) else [value] if value else [])
     return [strip_credentials(word) if "://" in word else word for word in words]

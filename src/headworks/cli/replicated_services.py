@@ -2,16 +2,32 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+lazy import hashlib
+
+lazy import msgspec
 
 from headworks.cli.context import CliContext
 from headworks.client import Answer
 from headworks.errors import Conflict, Error, Refused
 from headworks.home import Layout
-
-if TYPE_CHECKING:
-    from headworks.config import Loaded, Plan
-    from headworks.model.cluster.replication import Definition
+lazy from headworks.client.boot import pid_of
+lazy from headworks.config import Loaded, Plan
+lazy from headworks.config.differences.compare import changed_definition
+lazy from headworks.config.known_secrets import load_redactor
+lazy from headworks.config.recipes.definitions import read_definitions
+lazy from headworks.config.recipes.pins import read_pins
+lazy from headworks.config.recipes.versions import major
+lazy from headworks.model.cluster.replication import Definition
+lazy from headworks.model.offsite import offsite_settings
+lazy from headworks.operations.services import replicated
+lazy from headworks.operations.services.replicated import (
+    Incomplete,
+    record_backup_source,
+    remove,
+    submit,
+    upgrade,
+    wait,
+)
 
 SHUTDOWN_CHECK_TIMEOUT_S = 150.0
 PING_TIMEOUT_S = 5.0
@@ -19,8 +35,6 @@ PING_TIMEOUT_S = 5.0
 
 def find_replicated(cli: CliContext, name: str) -> Definition | None:
     """The definition of a service, if it is replicated."""
-    from headworks.config.recipes.definitions import read_definitions
-
     definition = read_definitions(cli.home).get(name)
     return None if definition is None or definition.removed else definition
 
@@ -39,20 +53,11 @@ def planned_replicas(cli: CliContext, loaded: Loaded) -> list[Answer]:
 
 
 def _changed_settings(cli: CliContext, old: Definition | None, new: Definition) -> list[Answer]:
-    import msgspec
-
-    from headworks.config.differences.compare import changed_definition
-    from headworks.config.known_secrets import load_redactor
-
     return list(msgspec.to_builtins(changed_definition(old, new, load_redactor(cli.home))))
 
 
 def with_replica_token(planned: Plan, loaded: Loaded) -> Plan:
     """Extend the plan's token to the definitions, which are not part of the configuration's digest."""
-    import hashlib
-
-    import msgspec
-
     definitions = [msgspec.structs.replace(item, cluster_id="") for item in loaded.provisioning.replicated.values()]
     token = hashlib.sha256(msgspec.json.encode((planned.token, definitions))).hexdigest()[: len(planned.token)]
     return msgspec.structs.replace(planned, token=token) if definitions else planned
@@ -70,16 +75,10 @@ def replica_lines(changes: list[Answer]) -> list[str]:
 
 def submit_replicas(cli: CliContext, loaded: Loaded) -> list[Answer]:
     """Send the changed definitions to the cluster, and return the changes."""
-    from headworks.model.offsite import offsite_settings
-
     if offsite_settings(loaded.spec):
-        from headworks.operations.services.replicated import record_backup_source
-
         record_backup_source(cli.home)
     changes = planned_replicas(cli, loaded)
     for definition in loaded.provisioning.replicated.values():
-        from headworks.operations.services.replicated import submit
-
         submit(cli.client(), definition)
     return changes
 
@@ -87,8 +86,6 @@ def submit_replicas(cli: CliContext, loaded: Loaded) -> list[Answer]:
 def await_replicas(cli: CliContext, names: list[str]) -> None:
     """Return when all members of these services run and have caught up."""
     for name in names:
-        from headworks.operations.services.replicated import wait
-
         wait(cli.client(), name, cli.message)
 
 
@@ -101,8 +98,6 @@ def await_conversions(cli: CliContext, loaded: Loaded, changes: list[Answer]) ->
 
 def remove_replicated(cli: CliContext, definition: Definition, *, confirmed: bool) -> None:
     """`hw service rm`."""
-    from headworks.operations.services.replicated import Incomplete, remove
-
     name, nodes = definition.name, ", ".join(member.node for member in definition.members)
     if not confirmed and not definition.managed_by:
         raise Refused(f"this would stop {name} and permanently delete its data on {nodes}", hint="confirm with --yes")
@@ -114,8 +109,6 @@ def remove_replicated(cli: CliContext, definition: Definition, *, confirmed: boo
 
 def recover_replicated(cli: CliContext, old: Definition, node: str, *, empty: bool, confirmed: bool) -> str:
     """`hw service recover`. Returns the node of the remaining member."""
-    from headworks.operations.services import replicated
-
     name, client = old.name, cli.client()
     node = replicated.recovery_source(client, old, node, empty=empty)
     new = replicated.recovered(client, old, node, empty=empty)
@@ -137,9 +130,6 @@ def recover_replicated(cli: CliContext, old: Definition, node: str, *, empty: bo
 
 def upgrade_replicated(cli: CliContext, old: Definition, version: str) -> Answer:
     """`hw service upgrade`."""
-    from headworks.config.recipes.versions import major
-    from headworks.operations.services.replicated import upgrade
-
     if version and old.version and major(version) != major(old.version):
         hint = "declare a new service, and copy the data with the server's tools"
         raise Refused(f"cannot upgrade {old.name}: a replicated service keeps its major version", hint=hint)
@@ -151,12 +141,8 @@ def upgrade_replicated(cli: CliContext, old: Definition, version: str) -> Answer
 
 def check_shutdown(cli: CliContext) -> None:
     """Raise Conflict if a quorum needs this node, or if that cannot be verified."""
-    from headworks.client.boot import pid_of
-
     if not (cli.home / Layout.REPLICATED).exists() or pid_of(cli.home) is None:
         return
-    from headworks.config.recipes.pins import read_pins
-
     try:
         if any(pin.member for pin in read_pins(cli.home).values()):
             cli.client().call("GET", "/v1/nodes", timeout_s=PING_TIMEOUT_S)

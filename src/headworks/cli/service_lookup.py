@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from headworks.cli.commands.configuration import applied
 from headworks.cli.context import CliContext
 from headworks.errors import NotFound
 from headworks.names import short
-
-if TYPE_CHECKING:
-    from headworks.model.specs import PlatformSpec, UnitSpec
+lazy from headworks.model.specs import PlatformSpec, UnitSpec
 
 
 def find_service(cli: CliContext, name: str) -> tuple[PlatformSpec, UnitSpec]:

@@ -21,6 +21,7 @@ from prompt_toolkit.patch_stdout import patch_stdout
 from headworks.cli.context import CliContext
 from headworks.cli.session_connection import SessionConnection
 from headworks.home import Layout
+lazy from headworks.cli.main import hw
 
 
 class LineDropped(Exception):
@@ -62,8 +63,6 @@ def fitting(text: str, words: Iterable[str], names: Iterable[str]) -> list[str]:
 
 def commands_of(command: str) -> list[str]:
     """The subcommands of a command, such as `get` and `set` for `values`."""
-    from headworks.cli.main import hw
-
     context = click.Context(hw)
     group = hw.get_command(context, command)
     subcommands = group.commands if isinstance(group, click.Group) else {}

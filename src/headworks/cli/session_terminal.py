@@ -17,6 +17,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.session_connection import SessionConnection
 from headworks.errors import Refused, Unavailable
 from headworks.exit_codes import Exit
+lazy from headworks.cli.session_prompt import prompt
 
 STDIN_LINE_CHARS_MAX = 64 * 1024
 
@@ -38,8 +39,6 @@ async def _run(cli: CliContext, lines: Sequence[str], for_s: float | None) -> in
     loop.add_signal_handler(signal.SIGTERM, connection.ended.cancel)
     try:
         if not lines and for_s is None and sys.stdin.isatty() and sys.stdout.isatty():
-            from headworks.cli.session_prompt import prompt
-
             return await prompt(cli, connection)
         loop.add_signal_handler(signal.SIGINT, connection.ended.cancel)
         code = await _batch(connection, lines, for_s)

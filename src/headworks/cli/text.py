@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
+lazy from unicodedata import category, east_asian_width
 
 from headworks.foundation.control_characters import (
     SGR,
@@ -58,8 +59,6 @@ def cells(text: str) -> int:
     text = plain(text)
     if text.isascii():
         return len(text)
-    from unicodedata import category, east_asian_width
-
     return len(text) + sum(
         -1 if category(char) in ("Mn", "Me", "Cf") else east_asian_width(char) in "WF"
         for char in _BEYOND_ASCII.findall(text)

@@ -12,6 +12,8 @@ from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Any
 
+lazy import yaml
+
 WIDTH = 80  # PyYAML folds text that is longer than the line
 _KEY_LENGTH_MAX = 100  # beyond it PyYAML writes some keys over two lines
 
@@ -92,8 +94,6 @@ def _item(value: str | float, indent: int) -> list[str]:
 
 def _dump_with_pyyaml(part: Mapping[str, Any], indent: int) -> list[str]:
     """Serialize a map with PyYAML at its real depth, which determines where strings are folded."""
-    import yaml
-
     for _ in range(indent // 2):
         part = {"in": part}
     text = yaml.safe_dump(part, sort_keys=False, allow_unicode=True)

@@ -21,8 +21,11 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import Any, TypeVar, cast
 from urllib.parse import quote
+
+lazy from msgspec import to_builtins
+lazy from msgspec.structs import replace
 
 from headworks.client import find_home
 from headworks.client.calls import exchange
@@ -45,10 +48,16 @@ from headworks.errors import Corrupt, Unavailable, from_dict
 from headworks.foundation.http_client import with_query
 from headworks.home import Layout
 from headworks.names import EVERY, is_instance, named_run, on_node, resolve_all, split_node
-
-if TYPE_CHECKING:
-    from headworks.foundation.redact import Redactor
-    from headworks.host.output.lines import Line
+lazy from headworks.client.node_output import all_lines
+lazy from headworks.client.offline import platform, reason_of, unavailable_reason, units
+lazy from headworks.client.offline_health import health
+lazy from headworks.foundation.redact import Redactor
+lazy from headworks.host.output.files import has_directory, instances, was_unit
+lazy from headworks.host.output.lines import Line
+lazy from headworks.host.output.pages import LogRange, part_query, read_part
+lazy from headworks.host.output.reader import LogQuery, ReadBudget, read_logs
+lazy from headworks.host.output.removed_units import resolve_with_removed
+lazy from headworks.host.output.search import search
 
 __all__ = ["ANY_BYTES", "CHANGE_S", "Answer", "Client", "find_home"]
 
@@ -152,8 +161,6 @@ class Client:
         try:
             return self.at_once().fetch(Platform, "GET", "/v1/platform")
         except Unavailable as error:
-            from headworks.client.offline import platform, reason_of
-
             return cast(Platform, platform(self.home, reason_of(error)))
 
     def units(self) -> Units:
@@ -163,8 +170,6 @@ class Client:
         except Unavailable as error:
             if self.node not in (None, EVERY):
                 raise
-            from headworks.client.offline import reason_of, units
-
             return cast(Units, units(self.home, reason_of(error)))
 
     def units_or_none(self) -> Units | None:
@@ -211,9 +216,6 @@ class Client:
         except Unavailable as error:
             if at is not None:
                 raise
-            from headworks.client.offline import reason_of
-            from headworks.client.offline_health import health
-
             return cast(HealthReport, health(self.home, reason_of(error), part))
 
     def events(self, *, wait_s: float | None = None, **query: Any) -> Events:
@@ -244,17 +246,12 @@ class Client:
 
     def logs(self, names: Sequence[str] = (), **filters: Any) -> Iterator[Line]:
         """Read log lines in chronological order, even if the platform is down. `filters` takes `LogQuery` fields."""
-        from headworks.host.output.reader import LogQuery, read_logs
-
         selected = self._resolve_for_output(names) if names else ()
         filters["run"] = filters.get("run") or named_run(names, selected)
         return read_logs(self.home, selected, LogQuery(**filters))
 
     def _resolve_for_output(self, words: Sequence[str]) -> tuple[str, ...]:
         """Resolve names to the instances whose logs to read, even if the platform is down."""
-        from headworks.host.output.files import instances
-        from headworks.host.output.removed_units import resolve_with_removed
-
         try:
             current = self.at_once().resolve() or self.names()
         except Unavailable:
@@ -263,8 +260,6 @@ class Client:
 
     def _expand(self, name: str) -> tuple[str, ...]:
         """Like `_resolve_for_output`, for one name. A full instance name needs no request, and may have no logs."""
-        from headworks.host.output.files import has_directory, was_unit
-
         if is_instance(name) and (has_directory(self.home, name) or not was_unit(self.home, name)):
             return (name,)
         return self._resolve_for_output([name])
@@ -284,10 +279,6 @@ class Client:
         Like `GET /v1/logs/{name}`, but reads the files directly to keep load off the system process. `redact` removes
         secrets first. `position` takes before, after, since and limit.
         """
-        from msgspec import to_builtins
-
-        from headworks.host.output.pages import LogRange, part_query, read_part
-
         if "@" in instance:
             query = {"find": find or None, "stream": stream or None, "level": level or None, **position}
             query["redacted"] = 1  # secrets never leave a node, so a remote search must not match them either
@@ -312,11 +303,6 @@ class Client:
 
         Like `GET /v1/search`, but reads the files directly. `position` takes cursor and limit.
         """
-        from msgspec import to_builtins
-
-        from headworks.host.output.pages import part_query
-        from headworks.host.output.search import search
-
         selected = {instance for name in names for instance in self._expand(name)}
         matches = search(self.home, selected, part_query(find, stream, level, redact), **position)
         return dict(to_builtins(matches))
@@ -333,15 +319,8 @@ class Client:
         self, instance: str, *, find: str = "", stream: str = "", level: str = "", redact: Redactor | None = None
     ) -> Iterator[tuple[float, bytes]]:
         """Like `log_lines`, with the arrival time of each line."""
-        from msgspec.structs import replace
-
-        from headworks.host.output.pages import part_query
-        from headworks.host.output.reader import ReadBudget, read_logs
-
         query = part_query(find, stream, level, redact)
         if "@" in instance:
-            from headworks.client.node_output import all_lines
-
             addresses = self.node_addresses()
             lines = all_lines(self.home, instance, addresses, find=find, stream=stream or None, level=level or None)
         else:
@@ -427,14 +406,10 @@ class SystemWait:
 
     def refused(self, error: Unavailable) -> None:
         """Wait until a failed request can be retried, or raise the cause of the failure."""
-        from headworks.client.offline import unavailable_reason
-
         self._wait(*unavailable_reason(self._home, error))
 
     def silent(self) -> bool:
         """Return whether a silent system process is still starting. Raises the cause if waiting cannot help."""
-        from headworks.client.offline import unavailable_reason
-
         error = Unavailable("cannot get a response from the platform yet")
         reason, may_recover = unavailable_reason(self._home, error)
         if reason is error:

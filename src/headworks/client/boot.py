@@ -6,12 +6,14 @@ Read next: `host/boot_client_blocking.py`.
 from __future__ import annotations
 
 from pathlib import Path
+lazy from importlib.util import find_spec
 
 from headworks.client.calls import connect
 from headworks.errors import Unavailable
 from headworks.home import Layout
 from headworks.host.boot_client_blocking import BootConnection
 from headworks.host.processes import running_pid
+lazy from headworks.client.find_home import not_running
 
 
 def connect_to_boot(home: Path, *, timeout_s: float = 10.0) -> BootConnection:
@@ -19,8 +21,6 @@ def connect_to_boot(home: Path, *, timeout_s: float = 10.0) -> BootConnection:
     try:
         connection = connect(str(home / Layout.BOOT_SOCKET), timeout_s)
     except Unavailable:
-        from headworks.client.find_home import not_running
-
         if pid_of(home) is None:
             raise not_running(home) from None
         raise
@@ -34,8 +34,6 @@ def pid_of(home: Path, process: str = "boot") -> int | None:
 
 def installed_boot() -> Path:
     """The directory of the installed hwboot package, found without importing it. Each home runs its own copy."""
-    from importlib.util import find_spec
-
     spec = find_spec("hwboot")
     assert spec is not None and spec.origin is not None
     return Path(spec.origin).parent

@@ -10,6 +10,7 @@ import os
 from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
+lazy import subprocess
 
 USER_VARIABLE = "HEADWORKS_USER"  # the person for whom a program runs `hw`
 REVISION_VARIABLE = "HEADWORKS_REVISION"  # `git_revision` as JSON, for files that were copied out of their repository
@@ -38,14 +39,12 @@ def _is_in_repository(directory: str) -> bool:
 
 
 def _git(directory: str, *arguments: str) -> str | None:
-    import subprocess
-
     command = ["git", "--no-optional-locks", "-c", "core.fsmonitor=false", "-C", directory, *arguments]
     try:
         output = subprocess.run(
             command, stdin=subprocess.DEVNULL, capture_output=True, timeout=GIT_TIMEOUT_S, check=True
         ).stdout
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     return output.decode(errors="replace")
 

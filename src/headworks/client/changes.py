@@ -16,6 +16,7 @@ from headworks.home import Layout
 from headworks.host.pending_changes import PendingChange
 from headworks.names import instance_of
 from headworks.native.accounts import account_of, real_uid
+lazy from headworks.client.grant import identify
 
 COLLECT_TIMEOUT_S = 0.5
 
@@ -36,7 +37,7 @@ class DirectChange:
         """Record the outcome. A failure to do so is only a warning, since the change has already been made."""
         try:
             self._pending.finish({**self._record, "outcome": outcome, "error": error})
-        except (FileNotFoundError, PermissionError):  # it has never run, or this user is only a Kafka client
+        except FileNotFoundError, PermissionError:  # it has never run, or this user is only a Kafka client
             return
         except OSError as failure:
             if outcome in ("done", "started"):
@@ -63,8 +64,6 @@ def author_of(home: Path) -> dict[str, str]:
     if Acting.process.startswith("shell."):
         return {"by": bytes.fromhex(Acting.process.rpartition(".")[2]).decode()}
     if Acting.process:
-        from headworks.client.grant import identify
-
         try:
             grant = identify(home, Acting.process)
         except Error:

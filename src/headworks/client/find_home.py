@@ -24,7 +24,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from types import ModuleType
-from typing import TYPE_CHECKING
+lazy from difflib import get_close_matches
 
 from headworks.config.reading import locate
 from headworks.config.reading import platform_name as naming
@@ -32,9 +32,10 @@ from headworks.config.reading.applied_from import AppliedFrom, applied_from, as_
 from headworks.errors import Denied, Error, NotFound, Refused, Unavailable
 from headworks.home import Layout
 from headworks.native.accounts import effective_uid
-
-if TYPE_CHECKING:
-    from headworks.nodes.identity import Identity
+lazy from headworks.client.store_file import stored_units
+lazy from headworks.host.processes import running_pid
+lazy from headworks.model.limits import NAME
+lazy from headworks.nodes.identity import Identity, load
 
 LISTED_MAX = 8  # platforms listed in an error
 SERVICE = Path("/var/lib/headworks")  # the home of the machine's service, if it has one
@@ -145,8 +146,6 @@ def home_for_node(platform: str, node: str, env: Mapping[str, str] | None = None
 
 def _load_identity(home: Path) -> Identity | None:
     """The home's node identity, or None if it is not in a cluster."""
-    from headworks.nodes.identity import load
-
     try:
         return load(home)
     except Error:
@@ -208,14 +207,12 @@ def _is_renamed_to(home: Path, platform: str) -> bool:
         return False
     try:
         return naming.name_of_platform(applied_from(home).layers) == platform
-    except (Error, IndexError):  # the files are missing or invalid
+    except Error, IndexError:  # the files are missing or invalid
         return False
 
 
 def _is_placeholder(home: Path) -> bool:
     """Whether this is the empty platform that boot.sh starts on a standalone server. It is renamed without `--move`."""
-    from headworks.client.store_file import stored_units
-
     is_default = home == SERVICE and shown_name(home) == "headworks"
     return is_default and _load_identity(home) is None and not stored_units(home)
 
@@ -334,8 +331,6 @@ def _is_home(directory: Path) -> bool:
 
 def is_running(home: Path) -> bool:
     """Whether the home's boot process is running."""
-    from headworks.host.processes import running_pid
-
     return running_pid(home / Layout.BOOT_PID) is not None
 
 
@@ -373,8 +368,6 @@ def not_running(home: Path, env: Mapping[str, str] | None = None) -> Unavailable
 
 
 def _suggestion(name: str, env: Mapping[str, str] | None) -> str:
-    from difflib import get_close_matches  # slow to import, needed only when something is wrong
-
     similar = get_close_matches(name, [name_of(home, env) for home in known_homes(env)], n=2, cutoff=0.5)
     return f"did you mean {' or '.join(similar)}? " if similar else ""
 
@@ -424,8 +417,6 @@ def _is_next_release(owner: AppliedFrom, directory: str | Path) -> bool:
 
 def _free_name(preferred: str, taken: str, env: Mapping[str, str] | None) -> str:
     """An unused name for a new home, which `--home` would not mistake for a path."""
-    from headworks.model.limits import NAME
-
     names = [preferred, *(f"{taken}-{number}" for number in range(2, 100))]
     free = (name for name in names if NAME.fullmatch(name) and not is_path(name, env))
     return next((name for name in free if not home_of(name, env).exists()), "OTHERNAME")

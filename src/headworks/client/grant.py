@@ -14,10 +14,14 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+lazy from msgspec import DecodeError
+
 from headworks.client import Client, calls
 from headworks.errors import Denied, Unavailable, from_dict
 from headworks.home import Layout
 from headworks.roles import grant_ended
+lazy from headworks.host.grant_files import read_grants
+lazy from headworks.model.access.grants import role_of
 
 POLL_S = 0.25
 
@@ -82,11 +86,6 @@ def query_holder(home: Path, credential: str) -> GrantHolder:
 
 def stored_holder(home: Path, credential: str) -> GrantHolder:
     """Look up a credential in the files. Raises Denied."""
-    from msgspec import DecodeError
-
-    from headworks.host.grant_files import read_grants
-    from headworks.model.access.grants import role_of
-
     try:
         match = read_grants(home, time.time()).lookup(credential, time.time())
     except (OSError, DecodeError) as error:

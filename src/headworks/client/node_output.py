@@ -109,7 +109,7 @@ class NodeOutput:
         try:
             while True:
                 self._receive()
-        except (ssl.SSLWantReadError, BlockingIOError):
+        except ssl.SSLWantReadError, BlockingIOError:
             pass
         except OSError as error:
             raise unreachable(error, self.source.node) from error

@@ -8,18 +8,19 @@ from __future__ import annotations
 
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy import msgspec
 
 from headworks.home import Layout
-
-if TYPE_CHECKING:
-    from headworks.model.specs import UnitSpec
+lazy from headworks.host.damage_list import change_key
+lazy from headworks.model.specs import UnitSpec
+lazy from headworks.store.sqlite import damaged_rows
+lazy from headworks.store.sqlite.tables import ENTRY, connect, has_checksums
+lazy from headworks.streams.log.journal_reader import JournalReader
 
 
 def store_damage(home: Path) -> str:
     """The first defect in the store file, or an empty string if it is intact or missing."""
-    from headworks.store.sqlite.tables import connect
-
     file = home / Layout.STORE_FILE
     if not file.exists():
         return ""
@@ -36,10 +37,6 @@ def store_damage(home: Path) -> str:
 
 def damaged_entries(home: Path) -> list[str]:
     """The keys of the damaged entries still in the store file. The system process repairs them at its next start."""
-    from headworks.host.damage_list import change_key
-    from headworks.store.sqlite.damaged_rows import damaged_entries, damaged_history
-    from headworks.store.sqlite.tables import connect, has_checksums
-
     file = home / Layout.STORE_FILE
     if not file.exists():
         return []
@@ -47,17 +44,14 @@ def damaged_entries(home: Path) -> list[str]:
         with closing(connect(file, read_only=True)) as db:
             if not has_checksums(db):  # an older system process is running
                 return []
-            changes = [change_key(revision, keys) for revision, keys, _ in damaged_history(db)]
-            return [entry.key for entry in damaged_entries(db)] + changes
+            changes = [change_key(revision, keys) for revision, keys, _ in damaged_rows.damaged_history(db)]
+            return [entry.key for entry in damaged_rows.damaged_entries(db)] + changes
     except Exception:  # as above; `store_damage` reports it
         return []
 
 
 def saved_entries(home: Path, file: Path) -> dict[str, bytes]:
     """Salvage the entries below /user from a damaged store that was moved to `file`, and from the change journal."""
-    from headworks.store.sqlite.tables import ENTRY, connect, has_checksums
-    from headworks.streams.log.journal_reader import JournalReader
-
     entries: dict[str, bytes | None] = {}
     with JournalReader(home / Layout.STORE_CHANGES) as reader:
         offset = reader.first_offset()
@@ -79,11 +73,6 @@ def saved_entries(home: Path, file: Path) -> dict[str, bytes]:
 
 def stored_units(home: Path) -> list[UnitSpec]:
     """The specs of all units in the store file, or an empty list if it is unreadable."""
-    import msgspec
-
-    from headworks.model.specs import UnitSpec
-    from headworks.store.sqlite.tables import connect
-
     file = home / Layout.STORE_FILE
     if not file.exists():
         return []

@@ -8,6 +8,8 @@ from typing import Any, TypeVar
 
 from headworks.client import OUTAGE_TIMEOUT_S, Client
 from headworks.errors import Unavailable
+lazy from headworks.client.boot import pid_of
+lazy from headworks.client.offline import HELD
 
 T = TypeVar("T")
 NOT_COMMITTED = "not_committed"  # error code when state cannot be persisted; needs disk space, not a retry
@@ -18,9 +20,6 @@ def retry_unavailable(client: Client, call: Callable[[], T], *, away_s: float = 
 
     `final` is an additional error code that is not retried.
     """
-    from headworks.client.boot import pid_of
-    from headworks.client.offline import HELD
-
     deadline = time.monotonic() + away_s
     while True:
         try:

@@ -15,17 +15,13 @@ Read next: `loading.py`.
 
 from __future__ import annotations
 
-import importlib
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from headworks.config.building.host_checks import Checks
-    from headworks.config.loading import Loaded, load, validate
-    from headworks.config.planning import Change, Plan, plan
-    from headworks.config.reading.diagnostics import ConfigError, Diagnostic, errors_of, render
-    from headworks.config.reading.platform_name import platform_name
-    from headworks.config.run_environment import Account, Launch, RunFacts, expand_unit
-    from headworks.config.schema.describe import explain, json_schema, settings
+lazy from headworks.config.building.host_checks import Checks
+lazy from headworks.config.loading import Loaded, load, validate
+lazy from headworks.config.planning import Change, Plan, plan
+lazy from headworks.config.reading.diagnostics import ConfigError, Diagnostic, errors_of, render
+lazy from headworks.config.reading.platform_name import platform_name
+lazy from headworks.config.run_environment import Account, Launch, RunFacts, expand_unit
+lazy from headworks.config.schema.describe import explain, json_schema, settings
 
 __all__ = [
     "Account",
@@ -48,23 +44,3 @@ __all__ = [
     "settings",
     "validate",
 ]  # fmt: skip
-
-_EXPORTS = {
-    "schema.describe": ("explain", "json_schema", "settings"),
-    "run_environment": ("RunFacts", "Launch", "Account", "expand_unit"),
-    "loading": ("Loaded", "load", "validate"),
-    "building.host_checks": ("Checks",),
-    "reading.diagnostics": ("Diagnostic", "ConfigError", "errors_of", "render"),
-    "reading.platform_name": ("platform_name",),
-    "planning": ("Change", "Plan", "plan"),
-}
-_MODULE_OF = {name: module for module, names in _EXPORTS.items() for name in names}
-
-
-def __getattr__(name: str) -> Any:
-    module = _MODULE_OF.get(name)
-    if module is None:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    value = getattr(importlib.import_module(f"{__name__}.{module}"), name)
-    globals()[name] = value  # later accesses bypass this function
-    return value

@@ -6,6 +6,8 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+lazy from cryptography import x509
+
 from headworks.foundation.durations import span
 
 CERTIFICATE_BYTES_MAX = 1024 * 1024
@@ -50,15 +52,13 @@ def read_certificate(path: Path) -> Certificate | None:
 
 def parse_certificate(pem: bytes) -> Certificate | None:
     """Return None if the text contains no certificate."""
-    from cryptography import x509
-
     try:
         leaf = x509.load_pem_x509_certificate(pem)
         alternatives = (item.value for item in leaf.extensions if isinstance(item.value, x509.SubjectAlternativeName))
         names = [str(name.value) for extension in alternatives for name in extension]
         common = [str(item.value) for item in leaf.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)]
         issuer = leaf.issuer.rfc4514_string()
-    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         return None
     validity = leaf.not_valid_before_utc.timestamp(), leaf.not_valid_after_utc.timestamp()
     hosts, line = tuple(name.lower() for name in names or common), _SOURCE_LINE.search(pem.decode(errors="replace"))

@@ -16,7 +16,6 @@ import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -85,9 +84,10 @@ from headworks.model.specs import (
     UnitSpec,
 )
 from headworks.native import IS_LINUX
-
-if TYPE_CHECKING:
-    from headworks.config.recipes.expansion import Expansion
+lazy from headworks.config.building.linux_features import refuse_linux_features
+lazy from headworks.config.needed_extras import platform_extras
+lazy from headworks.config.recipes.backup_task import with_backup_task
+lazy from headworks.config.recipes.expansion import Expansion, Use, expand_all
 
 _UNITS: tuple[tuple[str, Kind, type[Service | Task]], ...] = (
     ("services", "service", Service),
@@ -144,8 +144,6 @@ def load(
     if MAIN not in sources.apps:
         report.raise_errors()
     if checks.machine and not IS_LINUX:
-        from headworks.config.building.linux_features import refuse_linux_features
-
         for tree in sources.apps.values():
             refuse_linux_features(tree, report)
         report.raise_errors()
@@ -238,8 +236,6 @@ class Loading:
             if name == MAIN and "console" in app.tree.entries:
                 app = self._app(name, with_console_relay(app.tree, self.report))
             if name == MAIN and "backup" in app.tree.entries:
-                from headworks.config.recipes.backup_task import with_backup_task
-
                 app = self._app(name, with_backup_task(app.tree, self.context(app, _NOTHING, ""), self.checks.home))
             self._declare_secrets(app)
             if name == MAIN:
@@ -281,8 +277,6 @@ class Loading:
 
     def _extras(self, engines: dict[str, str], units: list[UnitSpec]) -> Iterator[str]:
         """Lazy, because only the hint for a missing extra needs them."""
-        from headworks.config.needed_extras import platform_extras
-
         platform = PlatformSpec(name=self.platform, units={unit.full_name: unit for unit in units}, engines=engines)
         yield from platform_extras(
             msgspec.structs.replace(platform, alerts=self.alerts, dashboards=self.dashboards, reports=self.reports)
@@ -521,8 +515,6 @@ class Loading:
         provisions = {item.unit: item.provision for item in definitions.values() if not item.removed}
         invalid: set[str] = set()
         if declarations := [(key, name, unit) for key, name, unit in units if text_of(unit.get("use"))]:
-            from headworks.config.recipes.expansion import Use, expand_all
-
             uses = [
                 Use(key, name, unit, self.context(app, _NOTHING, name))
                 for key, name, unit in declarations

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from headworks.config.store_address import CLIENTS
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.notifications.destinations import APPRISE
+lazy from headworks.connector_api.registry import connectors_of
 
 # Released versions applied a configuration without these, so their absence is only a warning.
 TOLERATED = frozenset({"apprise", "avro", "kafka", "parquet", "postgresql", "redis"})
@@ -18,8 +19,6 @@ def declared_extras(unit: UnitSpec) -> list[tuple[str, str]]:
         return [("proxy", "acme")]
     if unit.stage is None:
         return []
-    from headworks.connector_api.registry import connectors_of
-
     return [
         (key, extra)
         for key, address, connector in connectors_of(unit.stage)
@@ -64,7 +63,5 @@ def platform_extras(platform: PlatformSpec) -> set[str]:
 
 
 def _has_local_archive(unit: UnitSpec) -> bool:
-    from headworks.connector_api.registry import connectors_of
-
     ends = connectors_of(unit.stage) if unit.stage else ()
     return any(connector.archive and connector.scheme.is_local for _, _, connector in ends)

@@ -21,7 +21,7 @@ def node_name(home: str) -> str:
         return str(json.loads(path.read_bytes())["name"])
     except FileNotFoundError:
         return STANDALONE
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         raise VariableError(f"`${{node}}` is unknown because {path} is unreadable", "run `hw doctor`") from None
 
 
@@ -29,7 +29,7 @@ def member_names(home: str) -> set[str]:
     """Read the last known names of the cluster's nodes. Empty if they are unknown."""
     try:
         return set(json.loads(Path(home, Layout.NODE_MEMBERS).read_bytes()))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return set()
 
 
@@ -40,7 +40,7 @@ def node_label(home: str, label: str) -> str | None:
     name, path = node_name(home), Path(home, Layout.NODE_MEMBERS)
     try:
         labels: dict[str, str] = json.loads(path.read_bytes())[name]["member"].get("labels", {})
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         message = f"label `{label}` is unknown because {path} is unreadable"
         raise VariableError(message, "check the connection to the cluster with `hw node ls`") from None
     return labels.get(label)

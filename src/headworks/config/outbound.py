@@ -66,7 +66,7 @@ def stored_outbound(home: Path) -> OutboundSettings:
     """The setting as it is written, with references to secrets."""
     try:
         return msgspec.json.decode((home / Layout.OUTBOUND_SETTINGS).read_bytes(), type=OutboundSettings)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return OutboundSettings()
 
 

@@ -14,6 +14,7 @@ from headworks.model.compatibility import UsedSetting, used_settings
 from headworks.model.home_format import FORMAT, FORMATS
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import calls_latest
+lazy from headworks.connector_api.versions import used_features
 
 _STRING_OR_COMMENT = r"""(?s)'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?\*/"""  # in SQL
 
@@ -68,8 +69,6 @@ def _new_uses(unit: UnitSpec) -> Iterator[UsedSetting]:
             yield UsedSetting("the operator //", "0.5.0")
         if calls_latest(sql):
             yield UsedSetting("latest(…)", "0.5.0")
-        from headworks.connector_api.versions import used_features  # keeps the start of `hw` fast
-
         yield from used_features(unit.stage)
 
 

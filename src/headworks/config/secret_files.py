@@ -78,7 +78,7 @@ class SecretFiles:
                 with path.open("rb") as file:
                     value = file.read(FILE_BYTES_MAX + 1).decode()
             record = msgspec.json.decode((self._versions / name).read_bytes(), type=dict[str, SecretVersion])
-        except (FileNotFoundError, PermissionError, UnicodeDecodeError, msgspec.DecodeError):
+        except FileNotFoundError, PermissionError, UnicodeDecodeError, msgspec.DecodeError:
             return None, None
         version = record.get(_fingerprint(value))
         return version, value if version is not None else None

@@ -22,7 +22,7 @@ def parse_secrets(data: bytes) -> dict[str, str]:
         document = json.loads(data, object_pairs_hook=_unique, parse_int=str, parse_float=str)
     except json.JSONDecodeError as error:
         raise _refusal(f"line {error.lineno} is not valid JSON" if data.strip() else "it is empty") from None
-    except (UnicodeDecodeError, RecursionError):
+    except UnicodeDecodeError, RecursionError:
         raise _refusal("it is not valid JSON") from None
     if not isinstance(document, dict) or len(document) > SECRETS_MAX:
         raise _refusal(f"it is not an object with at most {SECRETS_MAX:,} entries")

@@ -7,12 +7,10 @@ reads the values through the stage that it has written. Read next: `operations/f
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from headworks.model.stage.specs import Address
-
-if TYPE_CHECKING:
-    from headworks.streams.log.record_batch import Record
+lazy from headworks.streams.log.record_batch import Record
 
 FOUND_POINTS_MAX = 500  # of one device
 FOUND_DEVICES_MAX = 20

@@ -139,5 +139,5 @@ def _is_complete(pattern: str) -> bool:
     sample = datetime(2026, 11, 23, tzinfo=UTC)
     try:
         return "%Z" not in pattern and datetime.strptime(sample.strftime(pattern), pattern).date() == sample.date()
-    except (ValueError, re.error):
+    except ValueError, re.error:
         return False

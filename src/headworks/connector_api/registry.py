@@ -102,7 +102,7 @@ def driver_plugin_of(source: str) -> str:
     try:
         address = parse_with_placeholders(source)
         return SOURCES[address.kind].driver_plugin(address)
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return ""
 
 

@@ -117,7 +117,7 @@ class Application:
         try:
             async with asyncio.timeout(AUTH_TIMEOUT_S):
                 visitor = await self._visitors.authenticate(http)
-        except (Error, TimeoutError):
+        except Error, TimeoutError:
             return self._pages.index(http, b"")
         self._changes.start()  # the page is about to connect to `live`
         return self._pages.index(http, msgspec.json.encode(self._hello(visitor, http)))

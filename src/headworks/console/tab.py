@@ -92,7 +92,7 @@ class Tab:
         try:
             while (message := await self._socket.receive())["type"] != "websocket.disconnect":
                 self._handle_subscription(message.get("text") or "")
-        except (WebSocketDisconnect, RuntimeError):
+        except WebSocketDisconnect, RuntimeError:
             pass
         finally:
             self._changes.remove(self)
@@ -109,7 +109,7 @@ class Tab:
                 self._changes.rows_wanted.set()
                 self._has_request.set()
                 self.wake.set()
-        except (msgspec.DecodeError, Refused):
+        except msgspec.DecodeError, Refused:
             return  # from a newer page, which will reload
         if subscription.follow is not UNSET:
             self._output = {}
@@ -123,7 +123,7 @@ class Tab:
                     await self._send(message)
                 if await _wait_for_event(self.wake, HEARTBEAT_INTERVAL_S):
                     await _wait_for_event(self._has_request, self._changes.batch_window_s)
-        except (TimeoutError, WebSocketDisconnect, RuntimeError, OSError):
+        except TimeoutError, WebSocketDisconnect, RuntimeError, OSError:
             await self._disconnect()
 
     def _updates(self) -> list[dict[str, Any]]:
@@ -164,7 +164,7 @@ class Tab:
         try:
             async with asyncio.timeout(1.0):
                 await self._socket.close(1013)
-        except (TimeoutError, WebSocketDisconnect, RuntimeError, OSError):
+        except TimeoutError, WebSocketDisconnect, RuntimeError, OSError:
             pass
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+lazy from ipaddress import ip_address
+
 
 def bracket_ipv6(host: str) -> str:
     """Bracket an IPv6 address for use in a URL or before a port: `[::1]` for `::1`."""
@@ -15,8 +17,6 @@ def join_host_port(host: str, port: int) -> str:
 
 def is_loopback(host: str) -> bool:
     """Whether the host is a loopback address or `localhost`."""
-    from ipaddress import ip_address  # slow to import
-
     try:
         return ip_address(host).is_loopback
     except ValueError:

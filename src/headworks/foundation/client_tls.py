@@ -8,14 +8,12 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+lazy import ssl
 
 from headworks.deprecations import TLS_OPTIONS
 from headworks.errors import Refused
 from headworks.native.ca_bundles import system_bundle
-
-if TYPE_CHECKING:
-    import ssl
 
 FILE_OPTIONS = ("ca", "certificate", "key", *TLS_OPTIONS)
 
@@ -42,8 +40,6 @@ class ClientTls(NamedTuple):
 
         Avoids `create_default_context`, which since Python 3.13 rejects the CAs that `openssl req -x509` creates.
         """
-        import ssl
-
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = self.check_host
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

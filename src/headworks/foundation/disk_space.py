@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import os
 from typing import NamedTuple
+lazy from tempfile import TemporaryFile
 
 from headworks.native.accounts import effective_uid
 from headworks.native.files import allocate, file_system_status
@@ -60,8 +61,6 @@ def is_full(directory: str | os.PathLike[str]) -> bool:
             return False
         if effective_uid():
             return disk_space(directory).total_bytes > 0
-        from tempfile import TemporaryFile
-
         with TemporaryFile(dir=directory) as probe:
             allocate(probe.fileno(), FULL_BYTES)
     except OSError as error:

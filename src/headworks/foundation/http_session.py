@@ -215,7 +215,7 @@ def retry_after_s(header: str, now: float, delay_s_max: float = RETRY_AFTER_S_MA
     try:
         date = parsedate_tz(header)
         return min(max(0.0, mktime_tz(date) - now if date else float(header)), delay_s_max)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
 
 

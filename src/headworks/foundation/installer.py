@@ -11,6 +11,7 @@ import re
 import sys
 from importlib.util import find_spec
 from typing import NamedTuple
+lazy from importlib import metadata
 
 from headworks.native.paths import quote
 
@@ -44,7 +45,7 @@ def _read_owned(prefix: str) -> OwnedEnvironment | None:
     try:
         with open(os.path.join(prefix, OWNED_FILE), encoding="utf-8") as file:
             settings = dict(json.load(file))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None
     options = []
     if wheels := settings.get("wheels"):
@@ -56,8 +57,6 @@ def _read_owned(prefix: str) -> OwnedEnvironment | None:
 
 def requirements(extras: str) -> list[str]:
     """The dependencies of comma-separated extras. The name `headworks` on a package index is not this project."""
-    from importlib import metadata
-
     matches = (re.fullmatch(r"(.+?) *; *extra == .([\w-]+).", text) for text in metadata.requires("headworks") or ())
     return sorted({match[1] for match in matches if match and match[2] in extras.split(",")})
 

@@ -16,6 +16,7 @@ from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
+lazy import ssl
 
 from headworks.errors import Unavailable
 from headworks.foundation import files
@@ -105,8 +106,6 @@ DIRECT = Outbound()
 
 def _system_certificates() -> bytes:
     """The trusted CAs of a system that has a certificate store instead of a bundle."""
-    import ssl
-
     certificates = ssl.create_default_context().get_ca_certs(binary_form=True)
     return "".join(map(ssl.DER_cert_to_PEM_cert, certificates)).encode()
 

@@ -17,6 +17,8 @@ from datetime import datetime
 from functools import lru_cache
 from typing import Any, BinaryIO, Literal, NamedTuple
 
+lazy import xlsxwriter
+
 from headworks.errors import Refused
 from headworks.extras import is_installed
 from headworks.foundation.installer import install_command
@@ -80,8 +82,6 @@ def require_workbooks(failure: str) -> None:
 @contextmanager
 def new_workbook(output: BinaryIO, title: str) -> Generator[Workbook]:
     """Rows go to temporary files, which are compressed into `output` at the end."""
-    import xlsxwriter
-
     with tempfile.TemporaryDirectory(prefix="hw-report-") as scratch:
         book = xlsxwriter.Workbook(output, {"constant_memory": True, "tmpdir": scratch})
         book.set_properties({"title": title})

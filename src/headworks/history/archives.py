@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from pkgutil import resolve_name
-from typing import TYPE_CHECKING
 
 from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS, TARGETS, parse_address
 from headworks.connector_api.topic_archives import archive_targets, topic_archives
@@ -20,11 +19,14 @@ from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import Address, group_of, stage_in
 from headworks.names import short, split_app
 from headworks.streams.client.interface import KafkaClient
-
-if TYPE_CHECKING:  # these need an extra
-    from headworks.history.files.original_files import Head
-    from headworks.history.files.storage import Storage
-    from headworks.history.snapshot import ArchiveSnapshot
+lazy from headworks.history.files.file_index import TIME_MIN
+lazy from headworks.history.files.journal import read_journal
+lazy from headworks.history.files.origin import stage_origin
+lazy from headworks.history.files.original_files import Head, file_prefix
+lazy from headworks.history.files.row_groups import ANY_TIME
+lazy from headworks.history.files.storage import Storage
+lazy from headworks.history.snapshot import ArchiveSnapshot
+lazy from headworks.system.runs.spawn_request import Installation, expand
 
 
 def archive_stages(platform: PlatformSpec, kind: str = "") -> dict[str, UnitSpec]:
@@ -57,8 +59,6 @@ class ParquetArchive:
     """The first Parquet target of a stage. `warning` is set if it has others."""
 
     def __init__(self, home: Path, platform: PlatformSpec, unit: UnitSpec, kind: str = "") -> None:
-        from headworks.system.runs.spawn_request import Installation, expand
-
         launch = expand(Installation(str(home), secret=b""), platform, unit, f"{unit.full_name}#0")
         stage, name = stage_in(launch.env), short(unit.full_name)
         targets = archive_targets(stage, kind)
@@ -68,9 +68,6 @@ class ParquetArchive:
         self.edition = stage.edition
         self.is_local = self._target.kind in LOCAL_ARCHIVE_KINDS
         _check_extra(self._target)
-        from headworks.history.files.origin import stage_origin
-        from headworks.history.files.original_files import file_prefix
-
         self._origin = stage_origin(stage)
         self._prefix = file_prefix(group_of(stage.position_name(*split_app(unit.full_name)), self._target))
         self.warning = f"{name} has several Parquet targets; reading {self._target.shown}" if targets[1:] else ""
@@ -78,8 +75,6 @@ class ParquetArchive:
     @contextmanager
     def snapshot(self, period: range) -> Iterator[ArchiveSnapshot]:
         """At least one file. Local files are neither merged nor deleted within the block."""
-        from headworks.history.snapshot import ArchiveSnapshot
-
         storage, _ = self._open()
         with storage.reading():
             snapshot = ArchiveSnapshot(storage, period)
@@ -92,9 +87,6 @@ class ParquetArchive:
     @contextmanager
     def history(self, period: range, cluster: KafkaClient, topic: str) -> Iterator[ArchiveSnapshot]:
         """Like `snapshot`, for continuing in the archive's topic. There may be no files yet."""
-        from headworks.history.files.file_index import TIME_MIN
-        from headworks.history.snapshot import ArchiveSnapshot
-
         storage, head_of = self._open()
         retention = self._target.options.get("retention")
         kept_from_ms = round((time.time() - duration(retention)) * 1000) if retention else TIME_MIN
@@ -115,9 +107,6 @@ def directory_history(
 ) -> Iterator[ArchiveSnapshot]:
     """`ParquetArchive.history` of all time, for a process without the platform's spec. The archive reads as `group`."""
     storage, head_of = _open_directory(directory, group)
-    from headworks.history.files.row_groups import ANY_TIME
-    from headworks.history.snapshot import ArchiveSnapshot
-
     with storage.reading():
         snapshot = ArchiveSnapshot(storage, ANY_TIME, origin)
         snapshot.list_committed(cluster, topic, head_of)
@@ -127,8 +116,6 @@ def directory_history(
 def corrected_periods(directory: str, group: str) -> list[tuple[int, int]]:
     """The periods of an archive's loads and corrections that have not been undone."""
     storage, _ = _open_directory(directory, group)
-    from headworks.history.files.journal import read_journal
-
     with storage.reading():
         return [(correction.start_ms, correction.end_ms) for correction in read_journal(storage).in_effect]
 
@@ -138,8 +125,6 @@ def _open_directory(directory: str, group: str) -> tuple[Storage, Callable[[str]
     assert archive is not None
     target = parse_address(f"{archive[1]}:.")._replace(place=directory)
     _check_extra(target)
-    from headworks.history.files.original_files import file_prefix
-
     storage, head_of = resolve_name(TARGETS[target.kind].archive)(target, "", file_prefix(group))
     return storage, head_of
 

@@ -73,5 +73,5 @@ def login_name() -> str:
     """The caller's name, as recorded in the history."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # a UID without a passwd entry, common in containers
+    except KeyError, OSError:  # a UID without a passwd entry, common in containers
         return str(effective_uid())

@@ -20,6 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+lazy import compileall
 
 import hwboot
 from headworks import errors
@@ -93,7 +94,7 @@ def interpreter(home: str | Path) -> str:
     """The interpreter that runs boot, or an empty string if it is unknown or missing."""
     try:
         path = str(json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))["interpreter"])
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return ""
     return path if os.access(path, os.X_OK) else ""
 
@@ -194,8 +195,6 @@ def _compile(source: Path, files: Sequence[Path]) -> None:
     if not all(
         pyc.exists() and pyc.stat().st_mtime >= file.stat().st_mtime for file, pyc in zip(files, compiled, strict=True)
     ):
-        import compileall  # slow to import
-
         compileall.compile_dir(source, maxlevels=0, quiet=2)
 
 
@@ -207,7 +206,7 @@ def saved_env(home: str | Path) -> dict[str, str]:
     try:
         env = json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))["system"]["env"]
         return {str(name): str(value) for name, value in env.items()}
-    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+    except OSError, ValueError, LookupError, TypeError, AttributeError:
         return {}
 
 
@@ -216,7 +215,7 @@ def boot_argv(home: str | Path) -> list[str]:
     home = Path(home).absolute()
     try:
         interpreter = json.loads((home / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))["interpreter"]
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         message = f"cannot start the boot process: {home / Layout.BOOT_SETTINGS} is missing or invalid"
         raise errors.NotFound(message, hint="run `hw up` to recreate it") from None
     if not IS_LINUX:

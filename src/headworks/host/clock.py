@@ -118,7 +118,7 @@ def saved_clock(home: Path) -> SavedClock | None:
     """Load the offsets that an earlier process saved, if any."""
     try:
         return msgspec.json.decode((home / Layout.SYSTEM_CLOCK).read_bytes(), type=SavedClock)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

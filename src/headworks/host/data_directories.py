@@ -71,7 +71,7 @@ class DataDirectory:
         try:
             with os.scandir(self.path) as entries:
                 return all(entry.name == LOST_AND_FOUND for entry in entries)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return True
         except PermissionError:
             search = ("-mindepth", "1", "-maxdepth", "1", "!", "-name", LOST_AND_FOUND, "-print", "-quit")

@@ -38,7 +38,7 @@ def read_grants(home: Path, now: float) -> AccessState:
         state = AccessState(server=os.urandom(8).hex())
     try:
         entries = msgspec.json.decode((home / Layout.CONSOLE_ACCESS).read_bytes(), type=list[ConsoleEntry])
-    except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+    except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
         entries = []
     state = state.pruned(now).restored("".join(files.lines_of(home / Layout.RESTORE_ID)))
     return _with_entries(state, entries, now)

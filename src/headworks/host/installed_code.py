@@ -85,7 +85,7 @@ def recorded(directory: Path) -> tuple[str, str]:
     """The recorded digest and owner, or empty strings."""
     try:
         code, _, owner = (directory / FILE).read_text(encoding="utf-8").partition(" ")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return "", ""
     return code, owner
 

@@ -110,7 +110,7 @@ def read_status(home: Path, kind: type[Record]) -> Record:
     """A missing or corrupt file counts as empty."""
     try:
         return msgspec.json.decode((home / Layout.OFFSITE / _FILES[kind]).read_bytes(), type=kind)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return kind()
 
 

@@ -100,7 +100,7 @@ def versions_of(home: str | Path) -> Versions | None:
     """Load the record. None if `hw self-update` was never used here, or the record is missing or corrupt."""
     try:
         return msgspec.convert(launcher.read(str(Path(home) / Layout.PLATFORM_VERSIONS)), Versions)
-    except (OSError, msgspec.ValidationError, ValueError, LookupError, TypeError):
+    except OSError, msgspec.ValidationError, ValueError, LookupError, TypeError:
         return None
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from headworks.foundation.procfs import TcpSocket, tcp_sockets
+lazy from hwboot.linux import open_process, take_descriptor
 
 
 class OpenSocket(NamedTuple):
@@ -77,8 +78,6 @@ def _descriptors(pids: Iterable[int], inodes: Iterable[int]) -> Iterator[Descrip
 
 def shut_down(target: Descriptor) -> None:
     """Make the socket's owner read end-of-file. Raises OSError without ptrace permission for that process."""
-    from hwboot.linux import open_process, take_descriptor  # importable only on Linux
-
     if (pidfd := open_process(target.pid)) is None:
         raise OSError(errno.ENOSYS, "pidfd_open is unavailable")
     try:

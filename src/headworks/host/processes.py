@@ -44,5 +44,5 @@ def running_pid(file: Path) -> int | None:
     try:
         pid, start, boot = file.read_text(encoding="utf-8").split()
         return int(pid) if boot == boot_id() and is_running(int(pid), int(start)) else None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None

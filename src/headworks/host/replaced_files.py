@@ -96,7 +96,7 @@ class ReplacedFiles:
     def _read_index(self) -> _FileIndex:
         try:
             return msgspec.json.decode(self._index_file.read_bytes(), type=_FileIndex)
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             return _FileIndex()
 
     def _prune(self, needed: Collection[str]) -> None:

@@ -64,7 +64,7 @@ def last_backup(data_dir: DataDirectory) -> float | None:
     """The time of the last backup that holds the directory."""
     try:
         return float(_backup_file(data_dir).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

@@ -13,13 +13,12 @@ that older ones must not ignore (`config/required_format.py`), so other homes ca
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
-if TYPE_CHECKING:
-    from headworks.model.specs import PlatformSpec, UnitSpec
-    from headworks.model.state import State
+lazy from headworks.model.specs import PlatformSpec, UnitSpec
+lazy from headworks.model.state import State
 
 # The highest format that each version reads. The next version keeps that of the latest release until it adds a setting
 # that older versions must not ignore.

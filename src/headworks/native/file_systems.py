@@ -5,13 +5,13 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+lazy import psutil
+
 __all__ = ["file_system_kind"]
 
 
 def file_system_kind(directory: Path) -> str:
     """Its type, such as `apfs` or `nfs`. A share on Windows is `smb`, whatever the server's disk uses."""
-    import psutil
-
     path = directory.resolve()  # which turns a mapped drive into its UNC path
     if sys.platform == "win32":
         return "" if path.drive.endswith((":", "}")) else "smb"  # a drive letter or a volume's GUID

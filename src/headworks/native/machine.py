@@ -3,6 +3,10 @@
 import os
 import sys
 from contextlib import suppress
+lazy import ctypes
+lazy import winreg
+
+lazy import psutil
 
 from headworks.native import IS_LINUX
 
@@ -30,14 +34,10 @@ def machine_id() -> list[str]:
     """The lines of an ID that outlasts reboots and changes of the host name; none if it is unavailable."""
     with suppress(OSError):
         if sys.platform == "win32":
-            import winreg
-
             access = winreg.KEY_READ | winreg.KEY_WOW64_64KEY
             with winreg.OpenKey(winreg.HKEY_LOCAL_MACHINE, r"SOFTWARE\Microsoft\Cryptography", 0, access) as key:
                 return [str(winreg.QueryValueEx(key, "MachineGuid")[0])]
         elif sys.platform == "darwin":
-            import ctypes
-
             host = ctypes.create_string_buffer(16)
             timeout = (ctypes.c_long * 2)(5, 0)  # a timespec
             return [] if ctypes.CDLL(None).gethostuuid(host, timeout) else [host.raw.hex()]
@@ -50,8 +50,6 @@ def machine_id() -> list[str]:
 def memory_bytes() -> int:
     """The size of the physical memory."""
     if sys.platform == "win32":
-        import psutil
-
         return int(psutil.virtual_memory().total)
     else:
         return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")

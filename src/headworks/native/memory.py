@@ -4,6 +4,8 @@ import ctypes
 import os
 import sys
 from contextlib import suppress
+lazy import resource
+lazy from tempfile import TemporaryFile
 
 from headworks.native import IS_LINUX
 
@@ -18,8 +20,6 @@ if IS_LINUX:
 def anonymous_file(label: str) -> int:
     """The descriptor of a new file that is deleted when closed. On Linux, it needs no disk space."""
     if not IS_LINUX:
-        from tempfile import TemporaryFile
-
         with TemporaryFile(prefix=label) as file:
             return os.dup(file.fileno())
     fd: int = _libc.memfd_create(label.encode(), _MFD_CLOEXEC)  # not every build of Python has os.memfd_create
@@ -31,8 +31,6 @@ def anonymous_file(label: str) -> int:
 def limit_memory_growth(size_bytes: int) -> None:
     """On Linux, make allocations fail once this process has grown by that much, and kill it first if memory is low."""
     if sys.platform == "linux" and IS_LINUX:
-        import resource
-
         with open("/proc/self/statm", encoding="ascii") as statm:
             used_bytes = int(statm.read().split()[5]) * resource.getpagesize()
         limits = [limit for limit in resource.getrlimit(resource.RLIMIT_DATA) if limit != resource.RLIM_INFINITY]

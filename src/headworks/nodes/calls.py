@@ -14,7 +14,12 @@ import ssl
 import struct
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
+
+lazy from websockets.asyncio.client import ClientConnection
+lazy from websockets.asyncio.client import connect as connect_websocket
+lazy from websockets.exceptions import InvalidStatus, WebSocketException
 
 from headworks.errors import Denied, Unavailable
 from headworks.foundation import http_client
@@ -22,9 +27,6 @@ from headworks.home import Layout
 from headworks.native import tcp
 from headworks.nodes import host_addresses
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
-
-if TYPE_CHECKING:
-    from websockets.asyncio.client import ClientConnection
 
 STORE_PATH = "/v1/nodes/store"
 TUNNEL_PATH = "/v1/nodes/tunnel"
@@ -74,11 +76,6 @@ def _connect(address: str, timeout_s: float) -> socket.socket:
 
 async def connect(identity: Identity, node: Peer, path: str = STORE_PATH) -> ClientConnection:
     """Open a WebSocket to a node. Raises Unavailable, or Denied if this node was removed from the cluster."""
-    import asyncio
-
-    from websockets.asyncio.client import connect as connect_websocket
-    from websockets.exceptions import InvalidStatus, WebSocketException
-
     uri = f"wss://{server_name(node.name, identity.platform)}{path}"
     settings: dict[str, Any] = {"open_timeout": CONNECT_S, "ping_interval": None}  # `store/link.py` has its own
     settings |= {"compression": None, "max_size": MESSAGE_BYTES_MAX}

@@ -13,13 +13,23 @@ import json
 import subprocess
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from datetime import datetime
+
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives.asymmetric import ec
+lazy from cryptography.hazmat.primitives.hashes import SHA256
+lazy from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
+lazy from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from headworks.errors import Error, Refused, Unavailable, from_dict
 from headworks.nodes.identity import server_name
-
-if TYPE_CHECKING:
-    from cryptography import x509
+lazy from headworks.nodes.sealing import public_key, seal, unseal
 
 PROCESS_TIMEOUT_S = 60.0
 REQUEST_BYTES_MAX = 8192
@@ -57,8 +67,6 @@ def first(platform: str, name: str) -> dict[str, str]:
 
 def authority(platform: str) -> dict[str, str]:
     """Create a CA, and return its `certificate` and `key`."""
-    from cryptography import x509
-
     key = _new_key()
     name = _name(f"authority of {platform}"[:64])
     builder = _certificate_builder(name, name, key.public_key())
@@ -69,8 +77,6 @@ def authority(platform: str) -> dict[str, str]:
 
 def request(name: str) -> dict[str, str]:
     """Create a `key` and a certificate signing `request` for it."""
-    from cryptography import x509
-
     key = _new_key()
     signed = x509.CertificateSigningRequestBuilder().subject_name(_name(name)).sign(key, _digest())
     return {"request": _pem(signed), "key": _key_pem(key)}
@@ -78,11 +84,6 @@ def request(name: str) -> dict[str, str]:
 
 def sign(certificate: str, key: str, request: str, name: str, platform: str, *, role: str = "") -> dict[str, str]:
     """Sign a node's request with the CA's `certificate` and `key`. Returns the new `certificate` and its `serial`."""
-    from cryptography import x509
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.hazmat.primitives.serialization import load_pem_private_key
-    from cryptography.x509.oid import ExtendedKeyUsageOID
-
     try:
         csr = x509.load_pem_x509_csr(request[:REQUEST_BYTES_MAX].encode())
         node_key = csr.public_key()
@@ -110,10 +111,6 @@ def _certificate_builder(
     subject: x509.Name, issuer: x509.Name, key: Any, signer: Any = None
 ) -> x509.CertificateBuilder:
     """A builder with the fields that all certificates share."""
-    from datetime import datetime
-
-    from cryptography import x509
-
     builder = x509.CertificateBuilder(issuer, subject, key, x509.random_serial_number())
     builder = builder.not_valid_before(datetime(1970, 1, 1)).not_valid_after(datetime(9999, 12, 31, 23, 59, 59))
     builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
@@ -122,46 +119,31 @@ def _certificate_builder(
 
 
 def _usage(*names: str) -> x509.KeyUsage:
-    from cryptography import x509
-
     return x509.KeyUsage(**{name: name in names for name in KEY_USAGES})
 
 
 def _name(text: str, role: str = "") -> x509.Name:
-    from cryptography import x509
-    from cryptography.x509.oid import NameOID
-
     unit = [x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, role)] if role else []
     return x509.Name([*unit, x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
 
 def _new_key() -> Any:
-    from cryptography.hazmat.primitives.asymmetric import ec
-
     return ec.generate_private_key(ec.SECP256R1())
 
 
 def _digest() -> Any:
-    from cryptography.hazmat.primitives.hashes import SHA256
-
     return SHA256()
 
 
 def _pem(signed: Any) -> str:
-    from cryptography.hazmat.primitives.serialization import Encoding
-
     return str(signed.public_bytes(Encoding.PEM).decode())
 
 
 def _key_pem(key: Any) -> str:
-    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-
     return str(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode())
 
 
 def _task(name: str) -> Callable[..., dict[str, str]]:
-    from headworks.nodes.sealing import public_key, seal, unseal
-
     tasks: tuple[Callable[..., dict[str, str]], ...] = first, request, sign, public_key, seal, unseal
     return next(task for task in tasks if task.__name__ == name)
 

@@ -172,5 +172,5 @@ def host_and_port(address: str) -> tuple[str, int]:
 def _is_ip6(text: str) -> bool:
     try:
         return bool(socket.inet_pton(socket.AF_INET6, text))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False

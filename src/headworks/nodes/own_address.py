@@ -9,6 +9,7 @@ from contextlib import suppress
 from ipaddress import ip_address
 from itertools import chain
 from pathlib import Path
+lazy import fcntl  # Windows lacks it
 
 from headworks.errors import Refused
 from headworks.foundation.files import lines_of
@@ -61,8 +62,6 @@ def is_local_address(host: str) -> bool:
 
 
 def _ip4_addresses(interfaces: Iterable[str]) -> Iterator[str]:
-    import fcntl  # Windows lacks it
-
     for interface in interfaces:
         with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
             ifreq = fcntl.ioctl(any_socket, SIOCGIFADDR, struct.pack("256s", interface.encode()[:15]))

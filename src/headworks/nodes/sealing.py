@@ -45,7 +45,7 @@ def unseal(node_key: str, label: str, sealed: str) -> dict[str, str]:
         shared = _private_key(node_key).exchange(X25519PublicKey.from_public_bytes(sender))
         cipher = _cipher(shared, sender, public_key(node_key)["key"])
         return {"value": cipher.decrypt(NONCE, ciphertext, label.encode()).decode()}
-    except (ValueError, InvalidTag):
+    except ValueError, InvalidTag:
         raise Corrupt(f"cannot decrypt {label}: it is damaged, or for a former node of this name") from None
 
 

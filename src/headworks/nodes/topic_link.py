@@ -139,7 +139,7 @@ class TopicLink:
                 client = msgspec.json.decode(await reader.readuntil(b"\n"), type=NodeClient)
             self._unauthenticated.pop(task, None)
             await self._serve(remote, client)
-        except (OSError, EOFError, asyncio.LimitOverrunError, msgspec.DecodeError):
+        except OSError, EOFError, asyncio.LimitOverrunError, msgspec.DecodeError:
             pass  # the caller disconnected or failed the handshake
         finally:
             self._unauthenticated.pop(task, None)

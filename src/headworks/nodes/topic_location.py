@@ -96,7 +96,7 @@ def read(home: str | os.PathLike[str]) -> TopicLocation:
     """Load the location. A corrupt file reads as the default, and is rebuilt from the cluster store and the disk."""
     try:
         return msgspec.json.decode(Path(home, Layout.NODE_TOPICS).read_bytes(), type=TopicLocation)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return TopicLocation()
 
 

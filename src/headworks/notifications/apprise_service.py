@@ -14,6 +14,8 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
+lazy import apprise
+
 from headworks import extras
 from headworks.foundation import installer
 from headworks.foundation.outbound import Outbound
@@ -65,8 +67,6 @@ def _may_be_chat(service: Any) -> bool:
 
 
 def _main() -> int:
-    import apprise
-
     url, title, items, notify_type = json.load(sys.stdin)
     services = apprise.Apprise()
     if not services.add(url):

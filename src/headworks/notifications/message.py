@@ -237,7 +237,7 @@ def details(item: Item) -> str:
 def _format_time(at: float) -> str:
     try:
         return f"{datetime.fromtimestamp(at).astimezone():%Y-%m-%d %H:%M:%S %Z}"
-    except (ValueError, OverflowError, OSError):  # a record may have any time
+    except ValueError, OverflowError, OSError:  # a record may have any time
         return f"Unix time {at:.0f}"
 
 

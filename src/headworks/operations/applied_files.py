@@ -9,7 +9,6 @@ import shlex
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from headworks.config.reading.applied_from import (
     AppliedFrom,
@@ -22,10 +21,13 @@ from headworks.config.reading.applied_from import (
 from headworks.errors import Error
 from headworks.foundation import disk_reserve, files
 from headworks.home import Layout
-
-if TYPE_CHECKING:
-    from headworks.config import Loaded
-    from headworks.model.specs import UnitSpec
+lazy from headworks.config import Checks, Loaded, load
+lazy from headworks.config.cluster_connection import files_of
+lazy from headworks.config.env_files import env_files_of
+lazy from headworks.config.reading.variables import late_references
+lazy from headworks.foundation.file_timeouts import map_with_timeout
+lazy from headworks.model.scheduling.triggers import File
+lazy from headworks.model.specs import UnitSpec
 
 FILE_S_MAX = 1.0
 
@@ -64,8 +66,6 @@ def note_states(home: Path) -> None:
 
 def _states(paths: Iterable[str]) -> dict[str, FileState]:
     """The metadata of these files, omitting those on an unresponsive network drive."""
-    from headworks.foundation.file_timeouts import map_with_timeout  # slow to import
-
     path_list = list(paths)
     states = map_with_timeout(state_of, path_list, FILE_S_MAX)
     return {path: state for path, state in zip(path_list, states, strict=True) if isinstance(state, FileState)}
@@ -108,8 +108,6 @@ def _applied_with_digest(home: Path, digest: str) -> AppliedFrom:
 
 
 def _has_same_digest(home: Path, applied: AppliedFrom) -> bool:
-    from headworks.config import Checks, load
-
     try:
         return load(applied.layers, checks=Checks.here(str(home))).spec.digest == applied.digest
     except Error:
@@ -128,10 +126,6 @@ def _mark(file: str) -> str:
 
 def files_read(home: Path, units: Iterable[UnitSpec]) -> dict[str, list[str]]:
     """Map each file that services read at startup to the full names of those services."""
-    from headworks.config.cluster_connection import files_of
-    from headworks.config.env_files import env_files_of
-    from headworks.config.reading.variables import late_references
-
     readers: dict[str, list[str]] = {}
     for unit in units:
         texts = (*unit.env.values(), *unit.command, *unit.listen.values()) if unit.kind == "service" else ()
@@ -150,8 +144,6 @@ def files_read(home: Path, units: Iterable[UnitSpec]) -> dict[str, list[str]]:
 
 def watched_directories(units: Iterable[UnitSpec]) -> dict[str, list[str]]:
     """Map each directory that units watch for files to the full names of those units."""
-    from headworks.model.scheduling.triggers import File
-
     watchers: dict[str, list[str]] = {}
     for unit in units:
         directories = [trigger.folder for trigger in unit.triggers if isinstance(trigger, File)]
@@ -163,8 +155,6 @@ def watched_directories(units: Iterable[UnitSpec]) -> dict[str, list[str]]:
 
 def patterns_of(units: Iterable[UnitSpec]) -> dict[str, list[tuple[str, str]]]:
     """The directories and patterns of file triggers, by the full name of their unit."""
-    from headworks.model.scheduling.triggers import File
-
     by_unit = {
         unit.full_name: [(trigger.folder, trigger.pattern) for trigger in unit.triggers if isinstance(trigger, File)]
         for unit in units

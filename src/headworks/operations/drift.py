@@ -20,6 +20,8 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+lazy import msgspec
+
 import headworks
 from headworks.client import Client
 from headworks.client.responses import Platform, Units, UnitShape
@@ -38,6 +40,9 @@ from headworks.names import short
 from headworks.operations.applied_files import FILE_S_MAX, edited, files_read
 from headworks.operations.listener import Reporter
 from headworks.operations.machine_hints import missing_directories, other_cases
+lazy from headworks.foundation.file_timeouts import map_with_timeout
+lazy from headworks.host.platform_versions import environment, versions_of
+lazy from headworks.model.specs import UnitSpec
 
 NAMES_SHOWN_MAX = 5
 STARTUP_GRACE_S = 10.0  # a younger process may not have recorded its code digest yet
@@ -75,10 +80,6 @@ def _read_by_apps(client: Client) -> dict[str, list[str]]:
     releases = tuple(f"{path}/" for path in Path(apps_directory(str(client.home.absolute()))).glob("*/version"))
     if not releases:
         return {}
-    import msgspec
-
-    from headworks.model.specs import UnitSpec
-
     units = (client.at_once().config(everything=True)["spec"] or {}).get("units", {})
     deployed = (msgspec.convert(unit, UnitSpec) for unit in units.values() if unit.get("content"))
     reads = files_read(client.home, deployed)
@@ -87,8 +88,6 @@ def _read_by_apps(client: Client) -> dict[str, list[str]]:
 
 def sentences(applied: AppliedFrom, units: Iterable[UnitShape], restarted: Collection[str]) -> Iterator[str]:
     """The warnings of `outdated` for these entries of `hw.ps/1`."""
-    from headworks.foundation.file_timeouts import map_with_timeout  # slow to import
-
     started: dict[str, float] = {}  # the earliest start among each unit's running instances
     for unit in units:
         name, at = f"{unit['app']}/{unit['name']}", float(unit["started_at"] or 0)
@@ -156,8 +155,6 @@ def _runs_other_code(directory: Path, pid: int) -> bool:
 
 def other_version(home: Path) -> str:
     """The notice that `hw up` from another installation leaves the version pinned by `hw self-update` in place."""
-    from headworks.host.platform_versions import versions_of
-
     versions = versions_of(home)
     pinned = versions.get(versions.current) if versions is not None else None
     if pinned is None or not is_of_another_installation(home):
@@ -170,8 +167,6 @@ def other_version(home: Path) -> str:
 
 def is_of_another_installation(home: Path) -> bool:
     """Whether `hw self-update` has pinned the platform to an installation other than this command's."""
-    from headworks.host.platform_versions import environment, versions_of
-
     versions = versions_of(home)
     pinned = versions.get(versions.current) if versions is not None else None
     return pinned is not None and environment(home, pinned).resolve() != Path(sys.prefix).resolve()

@@ -12,6 +12,8 @@ from headworks.foundation.control_characters import (
     one_line,
 )
 from headworks.names import instance_of, short, split_node
+lazy from headworks.host.output.reader import LogQuery, read_logs
+lazy from headworks.host.output.written import wait_for_output
 
 OUTPUT_LINES_MAX = 5  # output lines shown for a failed run
 PROGRESS_INTERVAL_S = 3.0
@@ -41,9 +43,6 @@ class Listener:
 
 def print_output_of(listener: Listener, client: Client, run: str, redact: Callable[[str], str] = str) -> None:
     """Report a run's last lines of output. Raises NotFound if its instance has no output."""
-    from headworks.host.output.reader import LogQuery, read_logs
-    from headworks.host.output.written import wait_for_output
-
     if "@" in run:
         params: Answer = {"name": instance_of(run), "run": split_node(run)[0], "tail": OUTPUT_LINES_MAX}
         lines = [line["text"] for line in client.fetch(LogLines, "GET", "/v1/logs", node=None, **params)["lines"]]

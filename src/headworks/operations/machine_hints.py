@@ -12,15 +12,17 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from headworks.config.reading.applied_from import shortest_path
 from headworks.names import short
 from headworks.operations.applied_files import watched_directories
-
-if TYPE_CHECKING:
-    from headworks.config import Loaded
-    from headworks.model.specs import UnitSpec
+lazy from headworks.config import Loaded
+lazy from headworks.foundation.file_timeouts import map_with_timeout
+lazy from headworks.host.glob_listing import Listing
+lazy from headworks.model.scheduling.triggers import Cron, Hours, any_case
+lazy from headworks.model.specs import UnitSpec
+lazy from headworks.operations.local_zone import local_zone
+lazy from headworks.schedules.zones import zone_info
 
 STAT_TIMEOUT_S = 1.0  # timeout for a directory on a network drive
 NAMES_SHOWN_MAX = 5
@@ -29,8 +31,6 @@ _SHELL_SYNTAX = re.compile(r"/(~|\$(\w+))/")
 
 def missing_directories(folders: Mapping[str, Sequence[str]], unit: str = "") -> Iterator[str]:
     """A hint for each directory that does not exist, optionally limited to one unit."""
-    from headworks.foundation.file_timeouts import map_with_timeout  # slow to import
-
     selected = [directory for directory, names in folders.items() if not unit or unit in names]
     for directory, exists in zip(
         selected, map_with_timeout(os.path.isdir, selected, STAT_TIMEOUT_S) if selected else (), strict=True
@@ -48,17 +48,12 @@ def missing_directories(folders: Mapping[str, Sequence[str]], unit: str = "") ->
 
 def other_cases(patterns: Iterable[tuple[str, str]]) -> Iterator[str]:
     """A hint for each pattern that misses a file only because of letter case, as is common with devices and Windows."""
-    from headworks.foundation.file_timeouts import map_with_timeout  # slow to import
-
     for mismatch in map_with_timeout(_case_mismatch, list(patterns), STAT_TIMEOUT_S):
         if isinstance(mismatch, str) and mismatch:
             yield f"{mismatch}; set `ignore_case: true` on the trigger to match it"
 
 
 def _case_mismatch(trigger: tuple[str, str]) -> str:
-    from headworks.host.glob_listing import Listing
-    from headworks.model.scheduling.triggers import any_case
-
     directory, pattern = trigger
     matches = {path for path, _ in Listing(directory, pattern)}
     missed = next((path for path, _ in Listing(directory, any_case(pattern)) if path not in matches), None)
@@ -79,9 +74,6 @@ def hints(loaded: Loaded) -> Iterator[str]:
 
 def other_zones(units: Iterable[UnitSpec]) -> tuple[str, list[str]]:
     """The local time zone, and the zones of schedules whose UTC offsets differ from it."""
-    from headworks.model.scheduling.triggers import Cron, Hours
-    from headworks.operations.local_zone import local_zone
-
     zones = dict[str, None]()
     for unit in units:
         due = [unit.finish_by.at] if unit.finish_by is not None else []
@@ -96,7 +88,5 @@ def other_zones(units: Iterable[UnitSpec]) -> tuple[str, list[str]]:
 
 def _offsets(zone: str) -> list[object]:
     """The UTC offsets of a zone in winter and in summer."""
-    from headworks.schedules.zones import zone_info
-
     year = datetime.now().year
     return [datetime(year, month, 1, tzinfo=zone_info(zone)).utcoffset() for month in (1, 7)]

@@ -16,7 +16,8 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy import msgspec
 
 from headworks.client import Client, new_config
 from headworks.client.boot import connect_to_boot, pid_of
@@ -29,10 +30,13 @@ from headworks.native import IS_LINUX
 from headworks.native.accounts import effective_uid
 from headworks.native.private_directories import make_private_directory
 from headworks.operations.listener import Reporter
-
-if TYPE_CHECKING:
-    from headworks.config import Loaded
-    from headworks.host.boot_process import BootStart
+lazy from headworks.config import Loaded
+lazy from headworks.foundation import files
+lazy from headworks.host import boot_process, platform_service
+lazy from headworks.host.boot_process import SLOW_LOAD_S, BootStart, hello, stop_boot
+lazy from headworks.host.platform_service import outside, service_of
+lazy from headworks.host.platform_versions import launcher_argv
+lazy from headworks.operations import portable_service
 
 # Allows for a busy disk. A crash loop or a failed spawn is reported much sooner.
 SYSTEM_S = 90.0
@@ -50,10 +54,6 @@ def start(client: Client) -> Platform:
 
 def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None) -> Platform:
     """Like `start`, but a platform that is down, or that `early` is starting, begins with this configuration."""
-    import msgspec
-
-    from headworks.foundation import files
-
     file = client.home / Layout.NEXT_CONFIG
     origin_file = client.home / Layout.NEXT_CONFIG_ORIGIN
     via_file = early is not None or (pid_of(client.home) is None and file.parent.is_dir())
@@ -79,8 +79,6 @@ def start_boot(home: Path) -> int:
 
 def begin_boot(home: Path) -> BootStart:
     """Start the boot process unless it is running: through its systemd service if any, otherwise without waiting."""
-    from headworks.host import boot_process, platform_service
-
     try:
         make_private_directory(home, home_mode())
         runs = pid_of(home) is not None
@@ -89,8 +87,6 @@ def begin_boot(home: Path) -> BootStart:
         if not runs and not (home / Layout.DISK_RESERVE).is_dir():
             _require_space(home)
         if not IS_LINUX:
-            from headworks.operations import portable_service
-
             return boot_process.BootStart(home, lambda: portable_service.start_service(home))
         return boot_process.BootStart(home, lambda: platform_service.start_service(home))
     except OSError as error:
@@ -104,12 +100,7 @@ def begin_boot(home: Path) -> BootStart:
 
 def warn_if_outside_service(report: Reporter, home: Path) -> None:
     """Warn if the platform has a service but runs outside it."""
-    from headworks.host.boot_process import hello
-    from headworks.host.platform_service import outside, service_of
-
     if not IS_LINUX:
-        from headworks.operations import portable_service
-
         portable_service.warn_if_outside(report, home)
     elif (service := service_of(home)) and (reply := hello(home)) and not reply["guarded"]:
         text, commands = outside(home, service)
@@ -160,8 +151,6 @@ class EarlyBoot:
 
     def roll_back(self) -> None:
         """Stop boot and remove the new directories, unless another command has since applied a configuration."""
-        from headworks.host.boot_process import stop_boot
-
         self.join()
         if _has_units(self._home):
             return
@@ -181,8 +170,6 @@ def rollback_on_failure(home: Path, early: EarlyBoot | None) -> Iterator[None]:
     try:
         yield
     except BaseException as error:
-        from headworks.host.boot_process import stop_boot
-
         with suppress(Error, OSError):  # report the original error
             if early is not None:
                 early.roll_back()
@@ -219,8 +206,6 @@ def _launcher_argv(home: Path) -> list[str]:
     """The launcher of a home with pinned versions. Few have any, so the import is deferred to keep startup fast."""
     if not (home / Layout.PLATFORM_VERSIONS).exists():
         return []
-    from headworks.host.platform_versions import launcher_argv
-
     return launcher_argv(home)
 
 
@@ -234,8 +219,6 @@ def wait_for_system(client: Client, platform_start: int) -> Platform:
 
     Raises Unavailable with the tail of its stderr if it keeps crashing.
     """
-    from headworks.host.boot_process import SLOW_LOAD_S
-
     deadline = time.monotonic() + (SYSTEM_S if IS_LINUX else SLOW_LOAD_S)
     before: int | None = None  # its restart count when we began to wait
     while True:

@@ -14,6 +14,8 @@ from headworks.client.grant import as_platform
 from headworks.client.responses import Topics
 from headworks.errors import Refused, Unavailable
 from headworks.operations.times import instant
+lazy from headworks.model.signals.device_values import parse_zone
+lazy from headworks.operations.backup.writing import stored_state
 
 
 class PlatformZone(NamedTuple):
@@ -35,8 +37,6 @@ class PlatformZone(NamedTuple):
     @property
     def rules(self) -> tzinfo:
         """Raises Refused if this machine lacks the zone."""
-        from headworks.model.signals.device_values import parse_zone
-
         try:
             return parse_zone(self.name)
         except ValueError as error:
@@ -56,8 +56,6 @@ def zone_of(client: Client) -> PlatformZone:
         with as_platform():
             response = client.at_once().fetch(Topics, "GET", "/v1/topics")
     except Unavailable:
-        from headworks.operations.backup.writing import stored_state
-
         spec = stored_state(client.home).spec
         return PlatformZone(spec.zone, spec.edition) if spec else PlatformZone()
     return PlatformZone(response.get("zone", "UTC"), response.get("file_version", 1))

@@ -10,6 +10,8 @@ from headworks.errors import NotFound, Refused
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
+lazy from headworks.nodes.nginx import http_binary
+lazy from headworks.operations.services.packages import install
 
 NGINX_PACKAGES = ("nginx",)
 
@@ -21,8 +23,6 @@ def uses_proxy(units: Iterable[UnitSpec]) -> bool:
 
 def has_nginx(home: Path) -> bool:
     """Whether the machine or the home has a suitable nginx."""
-    from headworks.nodes.nginx import http_binary
-
     with suppress(NotFound):
         return bool(http_binary(home))
     return False
@@ -31,8 +31,6 @@ def has_nginx(home: Path) -> bool:
 def ensure_nginx(home: Path, progress: Callable[[str], None]) -> None:
     """Install nginx from conda-forge if there is none, and record the need. Raises Unavailable or Refused."""
     if not has_nginx(home):
-        from headworks.operations.services.packages import install
-
         install(home, NGINX_PACKAGES, progress, apt="nginx")
     if not (marker := home / Layout.PROXY_USED).exists():
         try:

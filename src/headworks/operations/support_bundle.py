@@ -16,7 +16,8 @@ import tarfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from importlib.metadata import distributions
 
 import headworks
 from headworks.client import Client
@@ -32,10 +33,11 @@ from headworks.native.accounts import effective_uid
 from headworks.native.files import open_descriptor
 from headworks.operations.doctor import CheckedPlatform
 from headworks.operations.doctor.catalog import all_checks, examine
-
-if TYPE_CHECKING:
-    from headworks.host.output.lines import Line
-
+lazy from headworks.host import secret_fingerprints
+lazy from headworks.host.output.files import directory_of, instances
+lazy from headworks.host.output.lines import Line
+lazy from headworks.host.output.reader import LogQuery, read_logs
+lazy from headworks.names import run_number
 
 TOTAL_BYTES_MAX = 18_000_000  # before compression
 PART_BYTES_MAX = 2_000_000
@@ -105,8 +107,6 @@ def _text(fetch: Callable[[], Any]) -> str:
 
 
 def _system_info(home: Path) -> dict[str, Any]:
-    from importlib.metadata import distributions
-
     return {
         "headworks": headworks.__version__, "python": sys.version, "system": platform.platform(), "at": time.time(),
         "home": str(home),
@@ -139,11 +139,6 @@ def _tree(home: Path) -> Iterator[str]:
 
 def _logs(home: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:
     """The last lines of every instance, except for runs that received a value unknown to the redactor."""
-    from headworks.host import secret_fingerprints
-    from headworks.host.output.files import directory_of, instances
-    from headworks.host.output.reader import LogQuery, read_logs
-    from headworks.names import run_number
-
     key = home / Layout.SYSTEM_SECRET
     known = secret_fingerprints.fingerprints(key.read_bytes() if key.exists() else b"", redactor.secrets)
     for name in instances(home)[:UNITS_MAX]:

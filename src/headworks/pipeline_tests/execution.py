@@ -25,6 +25,7 @@ from headworks.pipeline_tests.differences import differences, entry_of
 from headworks.records.captured_changes import change_of
 from headworks.stage.offline.runner import OfflineStage, Output, Runner
 from headworks.streams.log.record_batch import Record
+lazy from headworks.pipeline_tests.report_rows import as_rows, report_result
 
 RESULTS_MAX = 200_000  # of all stages of a test
 
@@ -179,8 +180,6 @@ class Execution:
     def _differences(self, expectation: Expectation, warnings: list[str]) -> list[str]:
         if expectation.section != "reports":
             return differences(expectation.entries, self.actual(expectation))
-        from headworks.pipeline_tests.report_rows import as_rows, report_result
-
         report = self._report(expectation)
         records = [record for source in self._case.inputs if source.name == report.topic for record in source.records]
         for output in self._outputs:

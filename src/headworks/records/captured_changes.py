@@ -62,7 +62,7 @@ def change_of(record: Record) -> CapturedChange | None:
 def _parse(header: bytes | None) -> CapturedChange | None:
     try:
         return msgspec.json.decode(header or b"", type=CapturedChange)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
 
 

@@ -44,7 +44,7 @@ class RecordFields(dict[str, Any]):
             return None
         try:
             return msgspec.json.decode(without_schema_id(self._record.value))
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             return text_of(self._record.value)
 
     def line(self, topic: str, **more: object) -> bytes:

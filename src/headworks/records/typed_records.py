@@ -59,7 +59,7 @@ def parse_types(header: bytes | None) -> FieldTypes:
     """The types in a header, by field. Malformed headers and unknown types are ignored."""
     try:
         notations = msgspec.json.decode(header or b"{}", type=dict[str, str])
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         return NO_TYPES
     return MappingProxyType({name: parsed for name, text in notations.items() if (parsed := parse_type(text))})
 
@@ -128,7 +128,7 @@ def decode_fields(value: bytes | None, *, decimals: bool = False) -> dict[str, A
             if len(payload := without_schema_id(value)) < len(value):
                 return decode_fields(payload, decimals=decimals)
             fields = _decode_lenient(value, decimals)
-    except (ValueError, ArithmeticError, RecursionError):
+    except ValueError, ArithmeticError, RecursionError:
         return None
     if type(fields) is not dict:
         return None
@@ -189,7 +189,7 @@ def _decoded_columns(values: Sequence[Any], shape: _StructShape, names: Sequence
         if max(map(len, values)) > 2 * DEPTH_MAX and any(v.count(b"{") + v.count(b"[") > DEPTH_MAX for v in values):
             return None
         rows = list(map(_struct_decoder(shape), values))
-    except (msgspec.DecodeError, TypeError, ValueError, ArithmeticError, RecursionError):
+    except msgspec.DecodeError, TypeError, ValueError, ArithmeticError, RecursionError:
         return None
     return [list(map(attrgetter(f"field_{shape.fields.index(name)}"), rows)) for name in names]
 

@@ -17,6 +17,7 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import NamedTuple
 from zoneinfo import ZoneInfo, available_timezones
+lazy from difflib import get_close_matches
 
 DAY_S = 86_400
 BLOCK_BITS = 25  # spans are computed and cached in blocks of 2**25 s (388 days)
@@ -40,9 +41,7 @@ def zone_info(name: str) -> ZoneInfo:
     """Look up an IANA time zone. Raises ValueError with a suggestion if it is unknown."""
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
-        from difflib import get_close_matches  # slow to import, needed only when something is wrong
-
+    except KeyError, ValueError, OSError:
         suggestions = get_close_matches(name, available_timezones(), 1, 0.5)
         hint = (
             f"did you mean '{suggestions[0]}'?" if suggestions else "use an IANA name such as 'Europe/London' or 'UTC'"

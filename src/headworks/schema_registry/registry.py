@@ -61,7 +61,7 @@ class Registry:
             self._fold(key["keytype"], key, value)
         except MissingReference:  # compaction keeps the last record of each version, and so changes their order
             self._waiting.append(record)
-        except (ValueError, KeyError, TypeError, AttributeError, InvalidSchema):
+        except ValueError, KeyError, TypeError, AttributeError, InvalidSchema:
             return
 
     def _fold(self, kind: str, key: Mapping[str, Any], value: Any) -> None:

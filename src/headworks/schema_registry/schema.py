@@ -9,10 +9,13 @@ from functools import cached_property
 from typing import Any, NamedTuple
 from uuid import UUID
 
+lazy import fastavro
+
 from headworks.config.building.schema_evolution import unreadable_records
 from headworks.foundation import installer
 from headworks.model.records.record_schema import schema_fault
 from headworks.schema_registry.json_references import Bundle, UnknownReference
+lazy from headworks.schema_registry.avro_changes import unreadable
 
 AVRO, JSON = "AVRO", "JSON"
 KINDS = (AVRO, JSON)
@@ -99,7 +102,7 @@ class Schema:
     def avro(self) -> tuple[Any, Mapping[str, Any]]:
         """The Avro schema with fully qualified names, and its named types."""
         try:
-            from fastavro.schema import parse_schema
+            parse_schema = fastavro.parse_schema
         except ImportError as error:
             message = (
                 f"the package fastavro is not installed where the registry runs: {installer.install_command('avro')}"
@@ -121,8 +124,6 @@ class Schema:
             return [f"the data is written as {writer.kind} but read as {self.kind}"]
         if self.kind == JSON:
             return unreadable_records(self.whole, writer.whole)
-        from headworks.schema_registry.avro_changes import unreadable
-
         return unreadable(self.avro, writer.avro)
 
 

@@ -88,7 +88,7 @@ class Handler(BaseHTTPRequestHandler):
                 if len(body) > BODY_BYTES_MAX:
                     raise too_large
             parse_headers(self.rfile)  # the trailer
-        except (Unavailable, HTTPException):
+        except Unavailable, HTTPException:
             raise Problem(400, "The chunked request body is malformed") from None
         return bytes(body)
 
@@ -104,7 +104,7 @@ class Handler(BaseHTTPRequestHandler):
             raise Problem(415, f"HTTP 415 Unsupported Media Type: send {TYPE}")
         try:
             parsed = json.loads(data)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             parsed = None
         if not isinstance(parsed, dict):
             raise Problem(400, "The request is not a JSON object")

@@ -29,6 +29,7 @@ from headworks.session.frontend import Frontend, Message
 from headworks.session.scheduler import Scheduler
 from headworks.session.state import SessionRequest, SessionState
 from headworks.session.system_api import SystemClient
+lazy from headworks.cli.main import COMMANDS
 
 REFRESH_INTERVAL_S = 60.0
 UNPUBLISH_TIMEOUT_S = 0.5  # time allowed for withdrawing published values on exit
@@ -58,8 +59,6 @@ class Session:
 
     async def names(self) -> Message:
         """The candidates for tab completion."""
-        from headworks.cli.main import COMMANDS
-
         try:
             units = (await self.api.call("GET", "/v1/units"))["units"]
         except Error:

@@ -26,6 +26,8 @@ from typing import NoReturn
 from headworks.errors import Refused
 from headworks.host.process_exit import wait_for_exit
 from headworks.native.files import open_descriptor
+lazy from headworks.cli.commands import history, logs, ps, run, status, units, why
+lazy from headworks.cli.main import main
 
 READ_BYTES = 1 << 16
 LOCK_FD = 63  # boot's run lock, held while any process of the run is alive
@@ -169,8 +171,6 @@ def _run_child(
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
         if argv is None:
             os.execve("/bin/sh", ["sh", "-c", text[1:].strip()], os.environ)
-        from headworks.cli.main import main
-
         code = main(argv)
         sys.stdout.flush()
         sys.stderr.flush()
@@ -185,6 +185,4 @@ def _run_child(
 
 def import_commands() -> None:
     """Import the common commands, so that forked children inherit them."""
-    from headworks.cli.commands import history, logs, ps, run, status, units, why
-
     assert all((history, logs, ps, run, status, units, why))

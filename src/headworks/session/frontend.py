@@ -85,7 +85,7 @@ class Frontend:
             self._accept_client(hello, writer)
             while line := await reader.readline():
                 await self._handle_message(json.loads(line))
-        except (ValueError, OSError, AttributeError):
+        except ValueError, OSError, AttributeError:
             pass  # malformed message or lost connection
         finally:
             if self._writer is writer:

@@ -217,5 +217,5 @@ def _topic_in(address: str) -> str:
 def _object(value: bytes | None) -> dict[str, Any]:
     try:
         return _decode_object(value or b"{}")
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return {}

@@ -138,7 +138,7 @@ def _parsed(value: bytes) -> tuple[dict[str, Any], Any]:
     """The fields without the metadata, and the declared quality."""
     try:
         decoded = msgspec.json.decode(value)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         decoded = value.decode(errors="replace")
     if not isinstance(decoded, dict):
         return {"value": decoded}, None

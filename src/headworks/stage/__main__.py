@@ -7,6 +7,8 @@ import os
 import sys
 
 from headworks.host.stage_workers import DIRECTORY_VARIABLE
+lazy from headworks.stage.placeholder import become_placeholder
+lazy from headworks.stage.running import run_in_own_process
 
 
 def main() -> int:
@@ -14,12 +16,8 @@ def main() -> int:
     gc.disable()  # modules leave hardly any garbage, and records wait while a changed stage starts
     fallback = ""
     if directory := os.environ.get(DIRECTORY_VARIABLE):
-        from headworks.stage.placeholder import become_placeholder
-
         fallback = become_placeholder(directory)
         print(f"running in its own process: {fallback}", file=sys.stderr)
-    from headworks.stage.running import run_in_own_process
-
     return run_in_own_process(fallback)
 
 

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from importlib import import_module
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from headworks.connector_api.declaration import Connector
 from headworks.connector_api.registry import SOURCES, TARGETS, parse_address, write_interval_s
@@ -52,9 +52,15 @@ from headworks.streams.client.interface import KafkaClient
 from headworks.streams.kafka.connection import SHARED_PREFIX, ClusterConnection
 from headworks.unit.calls import Endpoint, call, variable
 from headworks.unit.topics import Topics
-
-if TYPE_CHECKING:
-    from headworks.records.sql.lookups import LookupRow
+lazy from headworks.records.sql.lookups import LookupRow
+lazy from headworks.stage.alarms.alert_rule import AlertRule
+lazy from headworks.stage.alarms.rule_delivery import RuleDelivery
+lazy from headworks.stage.alarms.rule_source import RuleSource
+lazy from headworks.stage.plugin import PluginTransform
+lazy from headworks.stage.signals.idle_source import IdleSource
+lazy from headworks.stage.transforms.fields import Interpreted
+lazy from headworks.stage.transforms.lookups import Lookups
+lazy from headworks.stage.windowing.window_delivery import WindowDelivery
 
 UPLINK_CODEC = "gzip"  # the only one that all Kafka clients read without an additional library
 REQUEST_TIMEOUT_S = 5.0  # request timeout; the delivery then reports why it is waiting, and retries
@@ -106,13 +112,8 @@ def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
     if is_stateful and (problem := spec.state_problem(uses_latest=bool(state.latest))):  # the query's file has changed
         raise Refused(f"cannot use the query: {problem}")
     if spec.window_s:
-        from headworks.stage.windowing.window_delivery import WindowDelivery
-
         return WindowDelivery(title, ends, route)
     if spec.rule is not None:
-        from headworks.stage.alarms.alert_rule import AlertRule
-        from headworks.stage.alarms.rule_delivery import RuleDelivery
-
         rule = AlertRule(spec.rule, route.source.name, edition=spec.edition, late_s=spec.late_s)
         return RuleDelivery(title, ends, rule, route)
     store = StateStore("sql")
@@ -172,26 +173,18 @@ def transform_of(
     """
     transform: Transform = Program(stage.program, env, stopping) if stage.program else Unchanged()
     if stage.plugin:
-        from headworks.stage.plugin import PluginTransform
-
         transform = PluginTransform(home, stage.plugin, stage.options)
     elif stage.sql:
         lookups = None
         if stage.lookups:
-            from headworks.stage.transforms.lookups import Lookups
-
             lookups = Lookups(stage, clients or client_of, lookup_rows)
         if state_references(stage.sql, stage.lookups).names:
             transform = StatefulSql(stage, types, lookups, store or StateStore("sql"))
         else:
             transform = Sql(stage.sql, types, lookups, edition=stage.edition)
     elif stage.rule is not None:
-        from headworks.stage.alarms.alert_rule import AlertRule
-
         transform = AlertRule(stage.rule, stage.source, edition=stage.edition, late_s=stage.late_s)
     if stage.fields and not SOURCES[parse_address(stage.source).kind].check_fields:
-        from headworks.stage.transforms.fields import Interpreted
-
         address, source = parse_address(stage.source), stage.source if remembers else ""
         kind, zone = SOURCES[address.kind].for_address(address), stage_zone(os.environ)
         is_old = kind.has_old_records
@@ -211,12 +204,8 @@ def wiring_of(spec: StageSpec) -> Wiring:
 def source_of(route: Route) -> Source:
     """Create the source of a route."""
     if route.spec.rule is not None:
-        from headworks.stage.alarms.rule_source import RuleSource
-
         return RuleSource(route)
     if route.spec.is_idle:
-        from headworks.stage.signals.idle_source import IdleSource
-
         return IdleSource(route)
     return cast(Source, _construct(SOURCES[route.source.kind], route.source, route))
 

@@ -21,7 +21,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.foundation.durations import backoff_s
@@ -48,13 +48,11 @@ from headworks.stage.tick.slots import next_slot
 from headworks.stage.transforms.transform import Result, Sql, Transform, Unchanged, lookups_of
 from headworks.streams.log.record_batch import Record
 from headworks.unit.storing_node import StoringNode
-
-if TYPE_CHECKING:
-    from headworks.stage.kafka.topic_target import TopicTarget
-    from headworks.stage.tick.reader import TickReader
-    from headworks.stage.tick.tick import Tick
-    from headworks.streams.client.interface import KafkaClient
-    from headworks.streams.client.transactions import PreparedCommit
+lazy from headworks.stage.kafka.topic_target import TopicTarget
+lazy from headworks.stage.tick.reader import TickReader
+lazy from headworks.stage.tick.tick import Tick
+lazy from headworks.streams.client.interface import KafkaClient
+lazy from headworks.streams.client.transactions import PreparedCommit
 
 READ_S = 0.5  # the usual read timeout, which also bounds the delay of a stop
 IDLE_S_MAX = 20.0  # the wait of an idle delivery grows to this

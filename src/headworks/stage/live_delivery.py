@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -30,9 +30,7 @@ from headworks.stage.tick.tick import Tick
 from headworks.stage.transforms.transform import Result, Transform, Unchanged
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
-
-if TYPE_CHECKING:  # other stages do not need asyncio and its memory
-    from headworks.stage.signals.background_source import BackgroundSource
+lazy from headworks.stage.signals.background_source import BackgroundSource
 
 MARK_S, IDLE_MARK_S = 10.0, 300.0  # between the marks of a stage that writes, and of one that does not
 BLOCKED_S = 20.0  # a longer step keeps changes from the device table, as when the broker of the topic is frozen

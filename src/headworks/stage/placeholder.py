@@ -24,6 +24,7 @@ import sys
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+lazy import subprocess
 
 import headworks
 from headworks.host import installed_code
@@ -128,8 +129,6 @@ def _remove_stale_sockets(directory: str) -> None:
 
 def _start_worker(listener: socket.socket, environment: Mapping[str, str]) -> None:
     """The worker must not count as a process of this run, so it gets neither its session nor its parent."""
-    import subprocess
-
     if child := os.fork():
         os.waitpid(child, 0)
         return

@@ -27,6 +27,7 @@ from headworks.connector_api.polling.driver import Driver, DriverOption
 from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.model.stage.specs import StageSpec
 from headworks.native import signals
+lazy from headworks.config.building.driver_checks import driver_objections
 
 REASON_CHARS_MAX = 500
 
@@ -72,8 +73,6 @@ def watch_driver(home: str, plugin: plugins.InstalledPlugin, stage: StageSpec) -
     """Readings cannot wait, so the stage exits only for a driver that accepts it."""
 
     def objection() -> str:
-        from headworks.config.building.driver_checks import driver_objections
-
         return driver_objections(home, plugin.name, [stage])[0]
 
     return PluginWatch(home, plugin, objection)

@@ -9,12 +9,9 @@ import threading
 from collections.abc import Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from headworks.unit import Unit, this_run
-
-if TYPE_CHECKING:
-    from headworks.stage.tick.ticks import Ticks
+lazy from headworks.stage.tick.ticks import Ticks
 
 
 @dataclass

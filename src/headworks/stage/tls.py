@@ -11,6 +11,7 @@ from functools import lru_cache
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.client_tls import ClientTls
 from headworks.foundation.outbound import Outbound
+lazy from headworks.config.outbound import read_outbound
 
 OUTBOUND_TTL_S = 1.0
 
@@ -23,8 +24,6 @@ def current_outbound() -> Outbound:
 
 @lru_cache(maxsize=1)
 def _read_outbound(home: str, _period: int) -> Outbound:
-    from headworks.config.outbound import read_outbound
-
     return read_outbound(home)
 
 

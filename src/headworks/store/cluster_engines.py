@@ -22,25 +22,22 @@ from headworks.foundation import installer
 from headworks.store.engine import Engine
 from headworks.store.prefixed import PrefixedEngine
 from headworks.store.store import Store
+lazy from headworks.store.etcd.engine import Etcd
+lazy from headworks.store.postgresql.engine import Postgresql
+lazy from headworks.store.zookeeper.engine import Zookeeper, ZookeeperOptions
 
 Address: TypeAlias = Callable[[], str]
 
 
 async def _postgresql(address: Address) -> Engine:
-    from headworks.store.postgresql.engine import Postgresql
-
     return await Postgresql.open(address)
 
 
 async def _etcd(address: Address) -> Engine:
-    from headworks.store.etcd.engine import Etcd
-
     return await Etcd.open(address, "/headworks")
 
 
 async def _zookeeper(address: Address) -> Engine:
-    from headworks.store.zookeeper.engine import Zookeeper, ZookeeperOptions
-
     return await Zookeeper.open(address, ZookeeperOptions(folder="/headworks"))
 
 

@@ -35,12 +35,11 @@ from headworks.store.types import (
     TxnResult,
 )
 from headworks.store.validation import RESERVED, check_key, check_prefix, check_txn, is_reserved
+lazy from headworks.store.sqlite.engine import Options, Sqlite
 
 
 async def open_store(directory: Path, **options: Any) -> Store:
     """Open the embedded store in `directory` and take exclusive ownership. See `sqlite/engine.py` for the options."""
-    from headworks.store.sqlite.engine import Options, Sqlite
-
     return Store(await Sqlite.open(directory, Options(**options)))
 
 

@@ -67,5 +67,5 @@ def read_report(home: Path) -> RetentionReport:
     """The latest report; an empty one if the file is missing or corrupt. Raises OSError."""
     try:
         return msgspec.json.decode(read_file(home / Layout.BROKER_RETENTION), type=RetentionReport)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return RetentionReport()

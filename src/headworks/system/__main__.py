@@ -42,6 +42,8 @@ from headworks.system.loop.tasks import start_task
 from headworks.system.scheduling.time_zone_updates import watch_rules
 from headworks.system.startup.next_config import wait_for_next_config
 from headworks.system.startup.predecessor import replace_predecessor
+lazy from headworks.system.cleanup.after_rollout import AfterRollout
+lazy from headworks.system.serving import serve, server_for_nodes, start_observers, with_observers
 
 OPEN_FILES_MAX = 65_536
 FINAL_COMMIT_S = 3.0  # time to record the last exits during a shutdown
@@ -70,9 +72,6 @@ async def open_api(context: SystemContext, closing: AsyncExitStack) -> None:
     imported = asyncio.ensure_future(asyncio.to_thread(importlib.import_module, "headworks.system.serving"))
     await wait_for_next_config(context, imported)
     await imported
-    from headworks.system.cleanup.after_rollout import AfterRollout
-    from headworks.system.serving import serve, server_for_nodes, start_observers, with_observers
-
     api_context = with_observers(context, closing)
     start_observers(api_context, closing)
     await serve(api_context, closing)
@@ -115,8 +114,6 @@ async def main(home: Path) -> None:
 
 async def rehearse(home: Path) -> None:
     """Dry run for `hw self-update` on a copy of the state: load everything, compute one turn and serve the API."""
-    from headworks.system.serving import serve, with_observers
-
     async with AsyncExitStack() as closing:
         context = await assemble(home, closing)
         step(context.controller.state, [], context.clock.now())

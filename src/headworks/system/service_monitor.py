@@ -13,6 +13,7 @@ from headworks.model.health.conditions import Condition
 from headworks.native import IS_WINDOWS
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
+lazy from headworks.native import services  # Linux need not load it
 
 CONDITION = "service-code"
 CHECK_S = 60.0
@@ -30,8 +31,6 @@ async def watch_service_code(home: Path, controller: Controller) -> None:
 
 
 def _conditions(home: Path) -> list[Condition]:
-    from headworks.native import services  # Linux need not load it
-
     if not services.is_installed(service_name(home)):
         return []
     try:

@@ -46,6 +46,7 @@ from headworks.system.signals.notebook import Notebook
 from headworks.system.transport.server import Server
 from headworks.system.unit_data.collection_spans import CollectionSpans
 from headworks.system.unit_data.station_devices import StationDevices
+lazy from headworks.nodes.calls import MESSAGE_BYTES_MAX
 
 
 def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContext:
@@ -147,6 +148,4 @@ async def serve(context: ApiContext, closing: AsyncExitStack) -> None:
 
 def server_for_nodes(context: ApiContext) -> Server:
     """Create a separate server for other nodes, so that their load does not count against local clients."""
-    from headworks.nodes.calls import MESSAGE_BYTES_MAX
-
     return Server(for_nodes(context), MESSAGE_BYTES_MAX)

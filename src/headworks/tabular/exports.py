@@ -25,6 +25,7 @@ from headworks.tabular.endings import data_extent, line_ends
 from headworks.tabular.influx import is_influx, joined_tables
 from headworks.tabular.layout import DELIMITERS, CsvOptions, CsvRow, TableLayout, detect_layout, numbered, read_rows
 from headworks.tabular.stated_zones import stated_zone
+lazy from headworks.tabular.workbooks import NOT_CALCULATED, read_workbook
 
 TITLE_ROWS_MAX, NOTE_ROWS_MAX = 50, 200
 WORKBOOK_BYTES_MAX = 64 << 20
@@ -100,8 +101,6 @@ def _is_header(row: CsvRow, layout: TableLayout, options: CsvOptions) -> bool:
 
 
 def _check_calculated(text: IO[str], layout: TableLayout, options: CsvOptions) -> None:
-    from headworks.tabular.workbooks import NOT_CALCULATED
-
     rows = read_rows(text, layout.delimiter, layout.last_line or layout.end_line)
     for line, cells in () if NOT_CALCULATED in options.nulls else rows:
         if line >= layout.data_line and NOT_CALCULATED in cells:
@@ -129,8 +128,6 @@ def _day_layout(text: IO[str], options: CsvOptions) -> tuple[TableLayout | None,
 
 
 def _sheet_rows(file: IO[bytes], options: CsvOptions, warnings: list[str]) -> Iterable[CsvRow]:
-    from headworks.tabular.workbooks import read_workbook
-
     file.seek(0)
     if len(content := file.read(WORKBOOK_BYTES_MAX + 1)) > WORKBOOK_BYTES_MAX:
         raise Refused(f"the workbook is larger than {WORKBOOK_BYTES_MAX >> 20} MB", hint="export it as CSV")

@@ -247,7 +247,7 @@ def read(path: Path) -> Copy:
     """Read the snapshot. One that is missing, or truncated by a power failure, counts as empty."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=Copy)
-    except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+    except OSError, msgspec.DecodeError, UnicodeDecodeError:
         return Copy(0, [])
 
 

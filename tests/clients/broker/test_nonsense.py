@@ -44,7 +44,7 @@ def test_a_malformed_request_affects_only_its_connection(broker: Running, wire: 
                 try:
                     bad.socket.sendall(spoilt(kind, seed))
                     bad.socket.recv(1)
-                except (TimeoutError, ConnectionError):
+                except TimeoutError, ConnectionError:
                     pass
             assert wire.ask("ApiVersions", 0).error_code == 0, (kind.name, seed)
             assert "Traceback" not in broker.errors(), (kind.name, seed)

@@ -125,7 +125,7 @@ class _Reader(threading.Thread):
             text = self._path.read_text()
             try:
                 assert json.loads(text)["reports"]
-            except (ValueError, AssertionError):
+            except ValueError, AssertionError:
                 self.spoiled = text or "empty"
             self.looks += 1
 

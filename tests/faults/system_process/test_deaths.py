@@ -57,7 +57,7 @@ def test_the_system_process_recovers_from_a_crash_at_each_start_and_stop_step(po
         victim = platform.system_pid()
         try:
             platform.apply(_diary(diary, "old", env={"NEW": "1"}), _diary(diary, "new", instances=2))
-        except (OSError, AssertionError):
+        except OSError, AssertionError:
             pass  # it died before acknowledging the request
         wait_for(lambda: not alive(victim), "the death")
         platform.system_pid()

@@ -48,7 +48,7 @@ class Watcher:
         receiver, now = self._world.receiver, time.monotonic()
         try:
             conditions = {condition.id: condition for condition in self.current()}
-        except (Error, OSError):
+        except Error, OSError:
             self._since = dict.fromkeys(self._since, now)  # a server that is down sends no alerts
             return
         for cleared in self._since.keys() - conditions.keys():

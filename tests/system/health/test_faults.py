@@ -231,7 +231,7 @@ def cable() -> Iterator[None]:
     """Two interfaces that are connected with each other."""
     try:
         subprocess.run(["ip", "link", "add", "here0", "type", "veth", "peer", "name", "there0"], check=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("there is no `ip`, or it cannot make interfaces here")
     for name in ("here0", "there0"):
         subprocess.run(["ip", "link", "set", name, "up"], check=True)

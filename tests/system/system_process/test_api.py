@@ -124,7 +124,7 @@ def test_garbage_affects_no_other_client(platform: Platform) -> None:
                 client.shutdown(socket.SHUT_WR)
                 while client.recv(65536):
                     pass
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 pass
     assert platform.get("/livez") == "alive\n"
 

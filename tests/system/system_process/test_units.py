@@ -190,7 +190,7 @@ def test_an_oom_kill_is_reported(platform: Platform) -> None:
     try:
         assert group is not None
         group.mkdir()
-    except (AssertionError, OSError):
+    except AssertionError, OSError:
         pytest.skip("needs a memory cgroup (version 1) that may be divided")
     try:
         (group / "memory.limit_in_bytes").write_text("60M")

@@ -107,7 +107,7 @@ def status(connection: socket.socket, name: str = SHOP) -> int:
     try:
         connection.sendall(f"HEAD / HTTP/1.1\r\nHost: {name}\r\n\r\n".encode())
         return int(connection.recv(4096)[9:12] or 0)
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return 0
 
 

@@ -23,6 +23,8 @@ from headworks.foundation.control_characters import strip_controls
 from headworks.foundation.durations import span
 from headworks.names import on_node, short, short_names
 from headworks.operations.times import clock
+lazy from headworks.cli.query_output import print_csv
+lazy from headworks.historian.queries.engine import Result
 
 OUTPUT_LINES = 3
 RANKED_MAX = 10
@@ -154,9 +156,6 @@ def history_view(response: AlertHistory, display: Display) -> list[str]:
 
 def print_history_csv(table: AlertTable) -> None:
     """Print `hw.alerts.table/1`."""
-    from headworks.cli.query_output import print_csv
-    from headworks.historian.queries.engine import Result
-
     names, rows = table["columns"], table["rows"]
     types = ["varchar" if any(isinstance(row[n], str) for row in rows) else "double" for n in range(len(names))]
     texts = (tuple(cell if isinstance(cell, str | None) else json.dumps(cell) for cell in row) for row in rows)

@@ -21,6 +21,8 @@ from headworks.errors import Unavailable
 from headworks.foundation.durations import duration
 from headworks.home import Layout
 from headworks.roles import INCLUDED_ROLES
+lazy from headworks.host.authorized_keys import KEY_CHARS_MAX, parse_public_key
+lazy from headworks.operations.stopped_grants import stored_grants
 
 
 @click.group()
@@ -71,8 +73,6 @@ def add(
     A key can run the role's hw commands over SSH, but gets no shell. For a login in a browser, follow with `hw access
     link NAME`. Changes made with the grant are recorded under NAME.
     """
-    from headworks.host.authorized_keys import KEY_CHARS_MAX, parse_public_key
-
     public_keys = [parse_public_key(file.read(KEY_CHARS_MAX + 1).decode(errors="replace")) for file in keys]
     body = {"name": name, "role": role, "app": app, "expires_s": expires, "keys": public_keys, "token": token}
     response = cli.client().fetch(GrantList, "POST", "/v1/access", body, timeout_s=CHANGE_S)
@@ -158,8 +158,6 @@ def _request(cli: CliContext, method: str, path: str, *, revoke: str | None = No
     except Unavailable:
         if is_running(cli.home) or not (cli.home / Layout.RUNTIME).is_dir():
             raise
-    from headworks.operations.stopped_grants import stored_grants
-
     return stored_grants(cli.home, revoke=revoke, resume=resume)
 
 

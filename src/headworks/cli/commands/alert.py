@@ -31,6 +31,29 @@ from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import strip_controls
 from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.notifications.message import Alert, Record
+lazy from headworks.cli.alarms.alert_list import (
+    PRUNED,
+    acknowledged_view,
+    history_view,
+    lines_of,
+    print_history_csv,
+    retired_view,
+    silence_view,
+    silences_view,
+    view,
+)
+lazy from headworks.cli.alarms.episode_view import episode_view
+lazy from headworks.client.find_home import find_home
+lazy from headworks.config.outbound import read_outbound
+lazy from headworks.model.alarms.controls import matches_alert
+lazy from headworks.notifications.delivery import deliver
+lazy from headworks.notifications.destinations import format_for
+lazy from headworks.notifications.mail import Mail
+lazy from headworks.notifications.webhook import Webhook
+lazy from headworks.operations.alarms.mail_progress import send_mail
+lazy from headworks.operations.alarms.options import parse_server, read_headers, read_url
+lazy from headworks.operations.alarms.task_input import build_alert, read_records, sample_alert
+lazy from headworks.operations.times import ahead, instant, seconds_of
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 HISTORY_LIMIT = 50
@@ -77,8 +100,6 @@ def ls(cli: CliContext, is_all: bool) -> None:
     A problem becomes an alert after the delay in `alerts: {after: …}`, or immediately if a unit has failed and will not
     be retried. Units that wait for a failed dependency do not raise separate alerts.
     """
-    from headworks.cli.alarms.alert_list import view
-
     cli.show(
         cli.client().fetch(Alerts, "GET", "/v1/alerts", all=int(is_all)),
         view,
@@ -99,8 +120,6 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
     NAME is a unit, a failed device or an ID, as listed by `hw alert ls`. Reminders stop, and other users see who
     acknowledged the alert. A pattern with `*`, such as 'rule:hot:*', acknowledges every matching alert.
     """
-    from headworks.cli.alarms.alert_list import lines_of
-
     body = {"note": note, "release": release}
     if "*" in name:
         _acknowledge_matching(cli, name, body)
@@ -110,9 +129,6 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
 
 
 def _acknowledge_matching(cli: CliContext, pattern: str, body: dict[str, Any]) -> None:
-    from headworks.cli.alarms.alert_list import acknowledged_view
-    from headworks.model.alarms.controls import matches_alert
-
     current = cli.client().fetch(Alerts, "GET", "/v1/alerts", all=1)
     listed = current["alerts"] + ([] if body["release"] else current.get("ended", []))
     if not (ids := [entry["about"] for entry in listed if matches_alert(pattern, entry["about"])]):
@@ -140,9 +156,6 @@ def silence(
     PATTERN matches a device ('pump-*'), a unit or the ID of an alert ('rule:hot:*'), on all nodes. Silenced alerts stay
     listed, and are sent again if they are still open at the end. With --label, PATTERN is optional.
     """
-    from headworks.cli.alarms.alert_list import silence_view
-    from headworks.operations.times import ahead, seconds_of
-
     if not (pattern or labels):
         raise click.UsageError("Missing argument 'PATTERN' or option '--label'.")
     if (duration_s := seconds_of(duration)) is None:
@@ -161,8 +174,6 @@ def silence(
 @click.pass_obj
 def silences(cli: CliContext) -> None:
     """List active and planned silences."""
-    from headworks.cli.alarms.alert_list import silences_view
-
     response = cli.client().fetch(Silences, "GET", "/v1/silences")
     cli.show(response, silences_view, lambda response: [entry["id"] for entry in response["silences"]])
 
@@ -177,8 +188,6 @@ def unsilence(cli: CliContext, name: str) -> None:
 
     NAME is its ID or pattern, as listed by `hw alert silences`.
     """
-    from headworks.cli.alarms.alert_list import silence_view
-
     listed = cli.client().fetch(Silences, "GET", "/v1/silences")["silences"]
     ids = [entry["id"] for entry in listed if name in (entry["id"], entry["pattern"])]
     if not ids:
@@ -218,9 +227,6 @@ def history(
 
     Each violation of a rule is an episode. PATTERN selects devices, units or IDs, as for `hw alert silence`.
     """
-    from headworks.cli.alarms.alert_list import PRUNED, history_view, print_history_csv
-    from headworks.operations.times import instant
-
     period = {name: max(0.0, instant(text, time.time())) for name, text in (("since", since), ("until", until)) if text}
     query: dict[str, Any] = {"pattern": pattern, "label": labels, **period}
     if is_csv:
@@ -245,8 +251,6 @@ def show(cli: CliContext, episode: str) -> None:
 
     EPISODE is an ID from `hw alert history`.
     """
-    from headworks.cli.alarms.episode_view import episode_view
-
     cli.show(cli.client().fetch(OneEpisode, "GET", _episode_path(episode)), episode_view, lambda _: [episode])
 
 
@@ -261,8 +265,6 @@ def add_note(cli: CliContext, episode: str, text: str) -> None:
 
     EPISODE is an ID from `hw alert history`.
     """
-    from headworks.cli.alarms.episode_view import episode_view
-
     response = cli.client().fetch(OneEpisode, "POST", f"{_episode_path(episode)}/notes", {"note": text})
     cli.show(response, episode_view, lambda _: [episode])
 
@@ -286,8 +288,6 @@ def retire(cli: CliContext, key: str, note: str) -> None:
     KEY is the key of its records, or the value of a rule's `by`. Its alerts are resolved, and its data stays in topics
     and tables. The device returns with its next record.
     """
-    from headworks.cli.alarms.alert_list import retired_view
-
     response = cli.client().fetch(RetiredDevice, "POST", "/v1/retirements", {"key": key, "note": note})
     cli.show(response, retired_view, lambda response: [response["key"]])
 
@@ -334,10 +334,6 @@ def _test_view(response: NotificationTest, display: Display) -> list[str]:
 @click.pass_obj
 def mail(cli: CliContext, /, to: tuple[str, ...], server: str, sender: str | None, **options: Any) -> None:
     """Send an alert by email."""
-    from headworks.notifications.mail import Mail
-    from headworks.operations.alarms.mail_progress import send_mail
-    from headworks.operations.alarms.options import parse_server
-
     relay = parse_server(server, **{name: options[name] for name in ("starttls", "tls", "user", "password_file")})
     message, records = _input(cli, is_test=options["is_test"])
     recipients = send_mail(Mail(relay, sender, to, message, outbound=_outbound(cli)), records, options["timeout_s"])
@@ -366,11 +362,6 @@ def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **options
     Webhook URLs are often secret, and other users can read the command line. Omit URL to read it from a file or from
     the environment variable WEBHOOK_URL.
     """
-    from headworks.notifications.delivery import deliver
-    from headworks.notifications.destinations import format_for
-    from headworks.notifications.webhook import Webhook
-    from headworks.operations.alarms.options import read_headers, read_url
-
     url, headers = read_url(url, url_file), read_headers(options["headers"], options["header_file"])
     message, _ = _input(cli, is_test=options["is_test"])
     form = options["form"] or format_for(url)
@@ -380,18 +371,13 @@ def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **options
 
 def _outbound(cli: CliContext) -> Outbound:
     """The setting of the selected platform. These commands also work without one."""
-    from headworks.client.find_home import find_home
-    from headworks.config.outbound import read_outbound
-
     try:
         return read_outbound(find_home(cli.home_given))
-    except (Error, OSError):
+    except Error, OSError:
         return DIRECT
 
 
 def _input(cli: CliContext, *, is_test: bool) -> tuple[Alert, list[Record]]:
-    from headworks.operations.alarms.task_input import build_alert, read_records, sample_alert
-
     if not is_test:
         records = read_records()
         return build_alert(cli.home, records), records

@@ -11,7 +11,8 @@ from __future__ import annotations
 import os
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy from contextlib import nullcontext
+lazy from dataclasses import replace
 
 import click
 
@@ -26,9 +27,16 @@ from headworks.exit_codes import Exit
 from headworks.foundation.sizes import pluralize
 from headworks.model.releases.releases import source_label
 from headworks.portability import require_linux
-
-if TYPE_CHECKING:
-    from headworks.operations.releases.preparation import Source, Tested
+lazy from headworks.cli.topics.pipeline_tests import run_pipeline_tests, verdict_lines
+lazy from headworks.config.deployed_app import APP_FILES
+lazy from headworks.config.reading.locate import FILE_NAMES, file_in
+lazy from headworks.host.releases.folders import AppFolder
+lazy from headworks.host.releases.signatures import checked_archive
+lazy from headworks.operations.listener import Listener
+lazy from headworks.operations.releases.deployment import archive_source, platform_context
+lazy from headworks.operations.releases.preparation import Source, Tested, run_tests
+lazy from headworks.operations.working_copy import has_app, offline_context
+lazy from headworks.pipeline_tests.discovery import files_in, is_test_file
 
 
 @declare(role="admin", recorded=None)
@@ -70,12 +78,6 @@ def test(
 
     Exits with status 1 if a test or command fails.
     """
-    from headworks.cli.topics.pipeline_tests import run_pipeline_tests, verdict_lines
-    from headworks.config.deployed_app import APP_FILES
-    from headworks.config.reading.locate import FILE_NAMES, file_in
-    from headworks.operations.working_copy import has_app
-    from headworks.pipeline_tests.discovery import files_in, is_test_file
-
     path = Path(source or ".")
     is_yaml = is_test_file(path) or path.name in (*FILE_NAMES, *APP_FILES)
     has_tests = not deployed and bool(file_in(path) or files_in(path))
@@ -103,14 +105,6 @@ def test(
 
 def _test_app(cli: CliContext, source: str, units: tuple[str, ...], deployed: bool, timeout_s: float | None) -> Answer:
     """`hw.test/1`."""
-    from contextlib import nullcontext
-    from dataclasses import replace
-
-    from headworks.host.releases.signatures import checked_archive
-    from headworks.operations.listener import Listener
-    from headworks.operations.releases.deployment import archive_source, platform_context
-    from headworks.operations.releases.preparation import Source, run_tests
-
     path = Path(source)
     try:
         client = cli.client()
@@ -137,10 +131,6 @@ def _test_app(cli: CliContext, source: str, units: tuple[str, ...], deployed: bo
 def _test_offline(
     cli: CliContext, directory: Path, units: tuple[str, ...], layers: tuple[str, ...], timeout_s: float | None
 ) -> Answer:
-    from headworks.operations.listener import Listener
-    from headworks.operations.releases.preparation import Source, run_tests
-    from headworks.operations.working_copy import offline_context
-
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     source = Source(directory, os.path.normpath(directory), deadline=deadline)
     with offline_context(directory, layers) as context:
@@ -156,9 +146,6 @@ def _response(tested: Tested, app_source: Source) -> Answer:
 
 def _current_release(client: Client, app: str) -> Source:
     """The current release of a deployed app."""
-    from headworks.host.releases.folders import AppFolder
-    from headworks.operations.releases.preparation import Source
-
     deployed = next((entry for entry in client.fetch(Apps, "GET", "/v1/apps")["apps"] if entry["name"] == app), None)
     if deployed is None:
         hint = "specify an app directory, an artifact, or an app listed by `hw app ls`"

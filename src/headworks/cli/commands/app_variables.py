@@ -13,6 +13,8 @@ from headworks.foundation.control_characters import strip_controls
 from headworks.model.limits import NAME
 from headworks.model.releases.releases import OF_FILES, OF_PLATFORM
 from headworks.operations.listener import Listener
+lazy from headworks.cli.commands.deploy import show_result
+lazy from headworks.operations.releases import deployment, installations
 
 
 @declare(role="admin", recorded="by_command", linux_feature="releases")
@@ -28,9 +30,6 @@ def set_variables(cli: CliContext, app: str, variables: tuple[str, ...], unset: 
     They override the `vars` of its app.yaml, in later deployments too. The current release is redeployed with them, and
     is rebuilt only if its build uses them.
     """
-    from headworks.cli.commands.deploy import show_result
-    from headworks.operations.releases import deployment, installations
-
     client, changes = cli.client(), installations.parse_variables(variables, unset)
     is_valid = NAME.fullmatch(app) and app not in (OF_FILES, OF_PLATFORM)
     if not is_valid or (installation := installations.installation_of(client, app)) is None:

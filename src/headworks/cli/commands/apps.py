@@ -40,6 +40,16 @@ from headworks.model.limits import NAME
 from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, source_label, untested_note
 from headworks.names import short_names, without_app
 from headworks.operations.times import clock
+lazy from headworks.cli.commands.deploy import deploy_candidate
+lazy from headworks.cli.commands.plugin import plugin_table, plugins_response
+lazy from headworks.cli.commands.units import print_result, submit_request
+lazy from headworks.cli.plan_output import STEP_COLOURS, setting_lines, settings_in
+lazy from headworks.cli.progress import until_closed
+lazy from headworks.operations.listener import Listener
+lazy from headworks.operations.releases.rollout import exit_code, rollout_request, wait_for_revocation, wait_for_rollout
+lazy from headworks.operations.self_update.environment import UpdateOptions
+lazy from headworks.operations.self_update.upgrade import roll_back
+lazy from headworks.plugins import installed
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 APP_OR_VERSION = "[APP|VERSION|WHEEL]"
@@ -186,9 +196,6 @@ def _state(app: AppShape) -> str:
 
 def _hold_or_unhold(cli: CliContext, app: str, verb: str, timeout_s: float | None) -> None:
     """`hold` or `unhold` all units of an app."""
-    from headworks.cli.commands.units import print_result, submit_request
-    from headworks.cli.progress import until_closed
-
     client = cli.client()
     if any(entry["several_nodes"] for entry in _apps(client) if entry["name"] == app):
         submitted = client.fetch(Request, "POST", target(app, "hold"), {"held": verb == "hold"})
@@ -217,8 +224,6 @@ def start_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
     known = {entry["name"] for entry in response["apps"]}
     matches = (entry for entry in response.get("candidates", ()) if app in (entry["app"], Path(entry["path"]).name))
     if app not in known and (candidate := next(matches, None)) is not None:
-        from headworks.cli.commands.deploy import deploy_candidate
-
         deploy_candidate(cli, Path(candidate["path"]), timeout_s)
         return
     _hold_or_unhold(cli, app, "unhold", timeout_s)
@@ -312,9 +317,6 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
 
 def _wait(cli: CliContext, app: str, release: str | None, timeout_s: float | None) -> None:
     """Wait until no deployment of the app is in progress, and report the outcome of the release."""
-    from headworks.operations.listener import Listener
-    from headworks.operations.releases.rollout import wait_for_revocation, wait_for_rollout
-
     client, deadline = cli.client(), None if timeout_s is None else time.monotonic() + timeout_s
     while upgrade := next((entry["upgrade"] for entry in _apps(client) if entry["name"] == app), None):
         remaining_s = None if deadline is None else deadline - time.monotonic()
@@ -368,9 +370,6 @@ def rollback(cli: CliContext, /, app: str | None, release: str | None, **options
     """
     body = _release_body(release, options.pop("allow_move"))
     if app == OF_PLATFORM:
-        from headworks.operations.self_update.environment import UpdateOptions
-        from headworks.operations.self_update.upgrade import roll_back
-
         show_update(cli, roll_back(cli.message, cli.home, release, UpdateOptions(**options)))
         return
     _change(cli, app or "main", "rollback", body, options)
@@ -403,9 +402,6 @@ def _change(cli: CliContext, app: str, verb: str, body: Answer, options: Answer)
 
 def _follow(cli: CliContext, client: Client, deployment: Upgrade, timeout_s: float | None) -> None:
     """Wait for a deployment to finish, and report its result."""
-    from headworks.operations.listener import Listener
-    from headworks.operations.releases.rollout import exit_code, rollout_request, wait_for_rollout
-
     request = wait_for_rollout(
         Listener(cli.message), client, deployment["app"], rollout_request(deployment), timeout_s=timeout_s
     )
@@ -420,8 +416,6 @@ def _follow(cli: CliContext, client: Client, deployment: Upgrade, timeout_s: flo
 
 def plan_lines(response: Upgrade, display: Display) -> list[str]:
     """`hw.upgrade/1` as a table of the changes in each wave, with their reasons."""
-    from headworks.cli.plan_output import STEP_COLOURS, setting_lines, settings_in
-
     head = f"{response['app']}: {response['from'] or 'nothing'} → {response['to']}"
     rows = []
     for number, wave in enumerate(response["waves"], start=1):
@@ -527,9 +521,6 @@ def versions(cli: CliContext) -> None:
 def _plugins(home: Path) -> list[Answer]:
     if not (home / Layout.PLUGINS).is_dir():
         return []
-    from headworks.cli.commands.plugin import plugins_response
-    from headworks.plugins import installed
-
     return list(plugins_response(installed(home))["plugins"])
 
 
@@ -552,8 +543,6 @@ def version_table(response: Answer, display: Display) -> list[str]:
         rows.append([app["name"], app["release"], app["digest"][:DIGEST_DIGITS], others])
     table = columns(["APP", "RELEASE", "DIGEST", "OTHERS"], rows, display)
     if response["plugins"]:
-        from headworks.cli.commands.plugin import plugin_table
-
         table += ["", *plugin_table(response, display)]
     table += [line for app in response["apps"] for line in _node_notes(app)]
     return [*table, *filter(None, [response["note"]]), *_stale_notes(response["apps"])]

@@ -11,7 +11,7 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -30,10 +30,18 @@ from headworks.names import short
 from headworks.native.files import set_mode
 from headworks.operations.backup.progress import Progress
 from headworks.operations.times import clock, seconds_of
-
-if TYPE_CHECKING:
-    from headworks.operations.offsite.catalog import Catalog, Cut
-    from headworks.operations.offsite.kit import Offsite
+lazy from headworks.foundation.timeline import timeline_of
+lazy from headworks.host.offsite_status import BackupStatus, Keyring, KitStatus, read_status, write_status
+lazy from headworks.operations.backup.archive_file import back_up, back_up_to_stream
+lazy from headworks.operations.backup.old_backups import new_name, remove_old
+lazy from headworks.operations.backup.report import UNSAVED_TARGET
+lazy from headworks.operations.offsite.catalog import Catalog, Cut
+lazy from headworks.operations.offsite.drill import drill, is_due
+lazy from headworks.operations.offsite.fetching import catalog_of
+lazy from headworks.operations.offsite.keys import open_repository, remove_other_keys, revoke_earlier_kits, tested_kit
+lazy from headworks.operations.offsite.kit import Offsite, offsite_of, read_kit, restic_for
+lazy from headworks.operations.offsite.maintenance import maintain, with_trusted_access
+lazy from headworks.operations.offsite.shipping import Postponed, locked, ship
 
 LISTED_MAX = 20
 ARCHIVE_OPTIONS = ("overwrite", "keep", "keep_for", "exclude")
@@ -117,10 +125,6 @@ def backup(cli: CliContext, /, file: str | None, **options: Any) -> None:
 
 
 def _to_file(cli: CliContext, file: str, keep_s: float | None, options: dict[str, Any]) -> Answer:
-    from headworks.foundation.timeline import timeline_of
-    from headworks.operations.backup.archive_file import back_up
-    from headworks.operations.backup.old_backups import new_name, remove_old
-
     home, platform, target, keep = cli.home, shown_name(cli.home), Path(file), options["keep"]
     if "://" in file and not target.parent.is_dir():
         hint = "add `backup: {to: REPOSITORY}` to platform.yaml, or pipe `hw backup -` into an upload command"
@@ -142,8 +146,6 @@ def _to_file(cli: CliContext, file: str, keep_s: float | None, options: dict[str
 
 
 def _to_stdout(cli: CliContext, options: dict[str, Any]) -> Answer:
-    from headworks.operations.backup.archive_file import back_up_to_stream
-
     if sys.stdout.isatty():
         raise Refused("cannot write a backup file to a terminal", hint="redirect stdout, or specify a file")
     if not cli.is_person or options["keep"] or options["keep_for"]:
@@ -155,33 +157,21 @@ def _to_stdout(cli: CliContext, options: dict[str, Any]) -> Answer:
 
 def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
     """Returns the report if a backup was made."""
-    from headworks.operations.offsite.kit import offsite_of
-
     home, progress = cli.home.absolute(), Progress(cli.message)
     offsite = offsite_of(home)
     if options["kit"]:
         _print_kit(cli, home, offsite)
     elif options["revoke"]:
-        from headworks.operations.offsite.keys import revoke_earlier_kits
-        from headworks.operations.offsite.shipping import locked
-
         with locked(home, "backup", progress):  # restic removes a key only from a repository that is not in use
             count = revoke_earlier_kits(home, offsite)
         cli.show({"schema": "hw.revoked/1", "keys": count}, lambda *_: [f"removed {pluralize(count, 'earlier key')}"])
     elif options["list"]:
-        from headworks.operations.offsite.fetching import catalog_of
-        from headworks.operations.offsite.keys import open_repository
-
         open_repository(home, offsite.restic)
         show_backups(cli, catalog_of(offsite.restic))
     elif options["drill"]:
-        from headworks.operations.offsite.drill import drill, is_due
-
         if not options["if_due"] or is_due(home, offsite):
             cli.show(drill(home, offsite, progress), _drill_lines)
     else:
-        from headworks.operations.offsite.shipping import Postponed, ship
-
         try:
             response = ship(home, offsite, progress, force=options["force"])
         except Postponed as reason:
@@ -193,9 +183,6 @@ def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
 
 
 def _print_kit(cli: CliContext, home: Path, offsite: Offsite) -> None:
-    from headworks.host.offsite_status import BackupStatus, Keyring, KitStatus, read_status, write_status
-    from headworks.operations.offsite.keys import tested_kit
-
     try:
         kit, problems = tested_kit(home, offsite)
     except Error as error:
@@ -218,10 +205,6 @@ def _print_kit(cli: CliContext, home: Path, offsite: Offsite) -> None:
 
 
 def _maintain(cli: CliContext, file: str | None, options: dict[str, Any]) -> None:
-    from headworks.operations.offsite.keys import remove_other_keys
-    from headworks.operations.offsite.kit import read_kit, restic_for
-    from headworks.operations.offsite.maintenance import maintain, with_trusted_access
-
     if file or any(options[name] for name in ("overwrite", "keep", "exclude", "kit", "list", "drill", "force")):
         raise click.UsageError("--maintain takes only --keep-for, --repository, --read-all and --revoke")
     keep_s, kit = _keep_s(options["keep_for"]), read_kit(options["maintain"])
@@ -290,8 +273,6 @@ def _state(cut: Answer) -> str:
 
 def print_gaps(cli: CliContext, response: Answer) -> None:
     """List the data that a backup lacks, or holds as of another time."""
-    from headworks.operations.backup.report import UNSAVED_TARGET
-
     for expected, label, colour in ((True, "skipped", ""), (False, "not saved", "red")):
         omissions = [omission for omission in response["omitted"] if omission["expected"] is expected]
         _print_list(cli, [f"{label}: {omission['name']} ({omission['reason']})" for omission in omissions], colour)

@@ -7,6 +7,7 @@ from click.shell_completion import get_completion_class
 
 from headworks.cli.context import print_lines
 from headworks.cli.declaration import declare
+lazy from headworks.cli.main import hw
 
 
 @declare(role=None, recorded=None)
@@ -20,8 +21,6 @@ def completion(shell: str) -> None:
       zsh   eval "$(hw completion zsh)"               in ~/.zshrc
       fish  hw completion fish > ~/.config/fish/completions/hw.fish
     """
-    from headworks.cli.main import hw
-
     completion_class = get_completion_class(shell)
     assert completion_class is not None
     completer = completion_class(hw, {}, "hw", "_HW_COMPLETE")

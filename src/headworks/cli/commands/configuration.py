@@ -11,9 +11,10 @@ import os
 import shlex
 import sys
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+lazy import msgspec
 
 from headworks.cli.config_files import file_fields, files_installed, load_files, next_step, with_file_lines
 from headworks.cli.context import CliContext, print_lines, terminal_width
@@ -44,10 +45,25 @@ from headworks.operations.applied_files import note_files
 from headworks.operations.drift import warn_of_outdated
 from headworks.operations.machine_hints import hints
 from headworks.operations.services.downloads import download_lines, install_programs, planned_downloads
-
-if TYPE_CHECKING:
-    from headworks.config import Loaded, Plan
-    from headworks.model.specs import PlatformSpec
+lazy from headworks.cli.yaml_text import yaml_lines
+lazy from headworks.client import CHANGE_S
+lazy from headworks.client.grant import as_platform
+lazy from headworks.config import Loaded, Plan, load, settings
+lazy from headworks.config import explain as explained
+lazy from headworks.config import plan as compare
+lazy from headworks.config.differences.adopted_topics import ActualTopics, newly_declared, with_adoption_risks
+lazy from headworks.config.inline_secrets import mask_settings, mask_value
+lazy from headworks.config.known_secrets import redactor_for_plan
+lazy from headworks.config.outbound import pending_outbound
+lazy from headworks.config.recipes.provisioning import provision
+lazy from headworks.config.schema import describe
+lazy from headworks.config.schema.describe import fields_below
+lazy from headworks.host.data_directories import abandoned_data
+lazy from headworks.host.releases.apps_directory import use_apps_directory
+lazy from headworks.model.specs import PlatformSpec
+lazy from headworks.operations.services.namespaces import empty_databases
+lazy from headworks.operations.supported_settings import check_supported
+lazy from headworks.system.requests.renamed_stages import check_renamed
 
 
 def files(function: Any) -> Any:
@@ -129,8 +145,6 @@ def choose_home(cli: CliContext, named: list[str], *, move: bool) -> None:
     try:
         name = name_of_platform(named)
     except Refused:
-        from headworks.config import load
-
         load(named)  # reports all errors
         raise
     cli.home_given = str(find_home.home_for(name, directory, move=move))
@@ -228,8 +242,6 @@ def apply(cli: CliContext, /, path: str | None, more: tuple[str, ...], token: st
         planned = _compute_plan(cli, loaded)
     with files_installed(cli, loaded) as installed:
         if planned.changed or installed.spec.digest != loaded.spec.digest:
-            import msgspec
-
             move_apps(cli, installed, runs=True)
             print_note(cli, client.apply(msgspec.to_builtins(installed.spec), expect=planned.old_digest or None))
         note_files(client.home, installed)
@@ -246,20 +258,12 @@ def apply(cli: CliContext, /, path: str | None, more: tuple[str, ...], token: st
 
 def prepare_home(cli: CliContext, loaded: Loaded) -> None:
     """Install the programs, pin the recipes and generate the secrets of a configuration that is about to be applied."""
-    from headworks.config.outbound import pending_outbound
-    from headworks.config.recipes.provisioning import provision
-
     with pending_outbound(loaded.spec.outbound):
         install_programs(cli.message, cli.home, loaded)
     provision(cli.home, loaded.provisioning)
 
 
 def _compute_plan(cli: CliContext, loaded: Loaded) -> Plan:
-    from headworks.config import plan as compare
-    from headworks.config.known_secrets import redactor_for_plan
-    from headworks.operations.supported_settings import check_supported
-    from headworks.system.requests.renamed_stages import check_renamed
-
     find_home.check_platform(cli.home, loaded.spec.name, move=cli.move)
     print_warnings(cli, loaded)
     old = None
@@ -278,15 +282,6 @@ def _compute_plan(cli: CliContext, loaded: Loaded) -> Plan:
 
 def with_existing_topics(client: Client, planned: Plan, old: PlatformSpec | None, new: PlatformSpec) -> Plan:
     """Compare newly declared topics with their actual settings, if they already exist."""
-    from contextlib import suppress
-
-    import msgspec
-
-    from headworks.client import CHANGE_S
-    from headworks.client.grant import as_platform
-    from headworks.config.differences.adopted_topics import ActualTopics, newly_declared, with_adoption_risks
-    from headworks.errors import Refused
-
     names, batch_size = newly_declared(old, new), 50
     actual: ActualTopics = {}
     with as_platform(), suppress(Refused):  # a planner may not list topics; an older system process lacks `actual`
@@ -299,9 +294,6 @@ def with_existing_topics(client: Client, planned: Plan, old: PlatformSpec | None
 
 def warn_of_abandoned_data(cli: CliContext, old: PlatformSpec | None, new: PlatformSpec) -> None:
     """Print the data directories and databases that the new configuration no longer uses."""
-    from headworks.host.data_directories import abandoned_data
-    from headworks.operations.services.namespaces import empty_databases
-
     for warning in abandoned_data(cli.home, old.units.values() if old else (), new.units.values()):
         cli.message(warning, "yellow")
     for warning in empty_databases(cli.home.absolute(), old.units, new.units.values()) if old else ():
@@ -310,8 +302,6 @@ def warn_of_abandoned_data(cli: CliContext, old: PlatformSpec | None, new: Platf
 
 def move_apps(cli: CliContext, loaded: Loaded, *, runs: bool) -> None:
     """Move the deployed apps to the configured apps directory."""
-    from headworks.host.releases.apps_directory import use_apps_directory
-
     home = cli.home.absolute()
     if moved := use_apps_directory(home, loaded.spec.apps_directory, runs=runs):
         cli.message(f"moved {pluralize(moved, 'app')} to {loaded.spec.apps_directory or home / Layout.APPS}")
@@ -349,8 +339,6 @@ def _is_new(cli: CliContext) -> bool:
 
 def _known_fields(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
     """Field names for shell completion, one level at a time."""
-    from headworks.config.schema.describe import fields_below
-
     parent, dot, prefix = incomplete.rpartition(".")
     return [f"{parent}{dot}{name}" for name in fields_below(parent) if name.startswith(prefix)]
 
@@ -365,12 +353,8 @@ def explain(field: str, json_schema: bool) -> None:
     FIELD is a full path, such as `services.web.restart`, or a partial one, such as `restart.backoff`.
     """
     if json_schema:
-        from headworks.config.schema import describe
-
         print_lines(json.dumps(describe.json_schema(), indent=2).splitlines())
         return
-    from headworks.config import explain as explained
-
     width = terminal_width(sys.stdout)
     print_lines(part for line in explained(field).splitlines() for part in wrap_line(line, width))
 
@@ -388,8 +372,6 @@ def config(cli: CliContext, path: str | None, more: tuple[str, ...], origin: boo
 
     With PATH or --origin, shows the merged configuration files instead. The text output hides literal passwords.
     """
-    from headworks.config.inline_secrets import mask_settings, mask_value
-
     if not (path or more or origin):
         applied = cli.client().config(everything=True)
         cli.show(
@@ -398,8 +380,6 @@ def config(cli: CliContext, path: str | None, more: tuple[str, ...], origin: boo
             lambda response: sorted((response.get("spec") or {}).get("units") or {}),
         )
         return
-    from headworks.config import settings
-
     if path and not os.path.exists(path):
         raise NotFound(
             f"cannot find {path}", hint="specify a file or directory; to inspect a unit, run `hw status NAME`"
@@ -424,8 +404,6 @@ def _settings(response: Answer, display: Display) -> list[str]:
 
 def _applied_lines(response: Config, display: Display) -> list[str]:
     """The applied configuration as YAML, omitting empty fields."""
-    from headworks.cli.yaml_text import yaml_lines
-
     spec = response.get("spec")
     if not spec:
         return ["no configuration has been applied; run `hw up DIRECTORY`"]
@@ -451,9 +429,5 @@ def applied(client: Client, *, everything: bool = False) -> Any:
 
 def spec_in(response: Config) -> Any:
     """The `PlatformSpec` in a `hw.config/1`."""
-    import msgspec
-
-    from headworks.model.specs import PlatformSpec
-
     spec = response.get("spec")
     return None if not spec else msgspec.convert(spec, PlatformSpec)

@@ -5,6 +5,8 @@ The server is in `headworks/console/`.
 
 from __future__ import annotations
 
+lazy from urllib.parse import quote
+
 import click
 
 from headworks.cli.context import CliContext
@@ -85,8 +87,6 @@ def _table(response: AccessList, display: Display) -> list[str]:
 @click.pass_obj
 def rm(cli: CliContext, name: str) -> None:
     """Revoke a token and end its sessions."""
-    from urllib.parse import quote
-
     cli.client().call("DELETE", f"/v1/console/access/{quote(name, safe='', errors=ANY_BYTES)}")
 
 

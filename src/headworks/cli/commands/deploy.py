@@ -13,6 +13,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+lazy from dataclasses import replace
 
 import click
 
@@ -26,6 +27,11 @@ from headworks.model.limits import NAME
 from headworks.model.releases.releases import OF_FILES, OF_PLATFORM
 from headworks.native.files import replace_file
 from headworks.operations.listener import Listener
+lazy from headworks.cli.releases.app_plan import show_app_plan
+lazy from headworks.host.releases.folders import CHECKSUM, SIGNATURE, AppFolder
+lazy from headworks.operations.releases import deployment
+lazy from headworks.operations.releases.installations import parse_variables
+lazy from headworks.operations.releases.preparation import Source
 
 
 def new_app(_context: click.Context, _parameter: click.Parameter, name: str | None) -> str | None:
@@ -66,12 +72,6 @@ def deploy(cli: CliContext, /, source: str, *, label: str | None, timeout_s: flo
 
     If SOURCE.sha256 exists, the artifact must match that checksum.
     """
-    from dataclasses import replace
-
-    from headworks.operations.releases import deployment
-    from headworks.operations.releases.installations import parse_variables
-    from headworks.operations.releases.preparation import Source
-
     path = Path(source)
     if not path.exists():
         raise NotFound(f"cannot find {source}", hint="specify an app directory or artifact")
@@ -84,8 +84,6 @@ def deploy(cli: CliContext, /, source: str, *, label: str | None, timeout_s: flo
     app_source = replace(app_source, app=options["app"] or "", installs=True, variables=variables)
     # `obstacle`, `revision` and `newest` are set by `cli/remote/deployment.py`.
     if options["only_plan"]:
-        from headworks.cli.releases.app_plan import show_app_plan
-
         show_app_plan(cli, app_source, options.get("obstacle"), allow_move=options["allow_move"])
         return
     app_source = replace(app_source, origin=app_source.origin + options.get("revision", ""))
@@ -104,11 +102,6 @@ def show_result(cli: CliContext, response: Answer) -> None:
 
 def deploy_candidate(cli: CliContext, archive: Path, timeout_s: float | None) -> None:
     """Deploy an archive from the apps directory, then move it into the directory of its app."""
-    from dataclasses import replace
-
-    from headworks.host.releases.folders import CHECKSUM, SIGNATURE, AppFolder
-    from headworks.operations.releases import deployment
-
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     response = deployment.deploy(
         Listener(cli.message), cli.client(), replace(deployment.archive_source(archive), deadline=deadline)

@@ -19,6 +19,7 @@ from headworks.client.responses import Disk, KeptItem
 from headworks.foundation import files
 from headworks.foundation.sizes import size
 from headworks.names import short
+lazy from headworks.operations.backup.old_backups import mark_of
 
 
 @declare(role="admin", recorded=None)
@@ -108,8 +109,6 @@ def keep_backup(cli: CliContext, file: Path, undo: bool) -> None:
 
     Creates an empty marker file with the suffix `.keep` next to the backup.
     """
-    from headworks.operations.backup.old_backups import mark_of
-
     mark = mark_of(file)
     if undo:
         files.remove_durably(mark)

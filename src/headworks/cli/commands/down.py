@@ -25,6 +25,10 @@ from headworks.home import Layout
 from headworks.names import short, unit_of
 from headworks.native import signals
 from headworks.native.processes import wait_for_exit
+lazy from headworks.client.store_file import stored_units
+lazy from headworks.config.behaviour.affected import has_end
+lazy from headworks.host.boot_process import stop_boot
+lazy from headworks.host.containers.podman import Podman
 
 TIMEOUT_S_MAX = 3600.0
 SLOW_S = 2.0
@@ -52,8 +56,6 @@ def stop_platform(cli: CliContext, timeout_s: float | None = None) -> None:
     home, started = cli.home, time.monotonic()
     pid = pid_of(home)
     if pid is None:
-        from headworks.host.boot_process import stop_boot
-
         # A killed boot process may have left children. A new one adopts them and stops them in order.
         had_orphans = stop_boot(home, timeout_s or TIMEOUT_S_MAX)
         _stop_pause_process(home)
@@ -90,9 +92,6 @@ def stop_platform(cli: CliContext, timeout_s: float | None = None) -> None:
 
 def _warn_of_unwritten_archives(cli: CliContext, runs: list[str]) -> None:
     """An archive buffers its records, so it may lack many if its stage has timed out, failed or been killed."""
-    from headworks.client.store_file import stored_units
-    from headworks.config.behaviour.affected import has_end
-
     names = set(map(unit_of, runs))
     stages = [unit for unit in stored_units(cli.home) if unit.stage and unit.full_name in names]
     for name in sorted({unit.full_name for unit in stages if has_end(unit, "to", lambda target: target.archive)}):
@@ -103,8 +102,6 @@ def _warn_of_unwritten_archives(cli: CliContext, runs: list[str]) -> None:
 def _stop_pause_process(home: Path) -> None:
     """A pull by `hw` starts podman's pause process outside boot's tree. A killed system process cannot stop it."""
     if os.path.isdir(home / Layout.CONTAINERS):
-        from headworks.host.containers.podman import Podman
-
         Podman(str(home)).stop_pause_process()
 
 

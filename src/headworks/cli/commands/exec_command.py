@@ -82,7 +82,7 @@ def exec_in_unit(
         ):
             raise FileNotFoundError
         replace_process(command, variables)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         hint = f"the working directory is {os.getcwd()}, and PATH is {variables['PATH']}"
         raise Error(f"cannot run `{command[0]}`: program not found", hint=hint, exit_code=NOT_FOUND) from None
     except OSError as error:

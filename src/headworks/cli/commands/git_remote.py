@@ -19,6 +19,11 @@ from headworks.cli.options import output_options
 from headworks.errors import NotFound, Refused
 from headworks.host.accounts import login_name
 from headworks.model.limits import NAME
+lazy from headworks.host.releases.folders import AppFolder
+lazy from headworks.host.releases.repository import BRANCH, HOOKS, install
+lazy from headworks.operations.releases.build_account import check_owner
+lazy from headworks.operations.releases.installations import installation_of, reserve
+lazy from headworks.operations.releases.source_choices import continued
 
 HOOK = """#!/bin/sh
 # Written by `hw git-remote`; call it again after Headworks or its Python has moved.
@@ -40,12 +45,6 @@ def git_remote(cli: CliContext, app: str, source: str | None) -> None:
     by git. If either step fails, the push is rejected; otherwise the commit is deployed as by `hw deploy`. Running this
     command again rewrites the hooks and repairs a repository corrupted by a power failure.
     """
-    from headworks.host.releases.folders import AppFolder
-    from headworks.host.releases.repository import BRANCH, HOOKS, install
-    from headworks.operations.releases.build_account import check_owner
-    from headworks.operations.releases.installations import installation_of, reserve
-    from headworks.operations.releases.source_choices import continued
-
     if not NAME.fullmatch(app) or app == "main":
         hint = "use letters, digits, `-` and `_`; `main` is reserved for the units in platform.yaml"
         raise Refused(f"cannot create a repository: `{app}` is not a valid app name", hint=hint)

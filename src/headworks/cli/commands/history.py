@@ -23,6 +23,13 @@ from headworks.foundation.control_characters import strip_controls
 from headworks.foundation.sizes import pluralize
 from headworks.names import instance_of, number_of, on_node, short, short_names, spellings, split_node, unit_of
 from headworks.operations.times import clock, instant
+lazy from headworks.cli.broken_pipe import until_output_closes
+lazy from headworks.cli.plan_output import settings_in
+lazy from headworks.client.waiting import retry_unavailable
+lazy from headworks.config.reading.suggestions import did_you_mean
+lazy from headworks.host.output.files import was_unit
+lazy from headworks.model.cluster.alert_copies import AlertCopies
+lazy from headworks.model.event_kinds import HISTORY_KINDS
 
 KIND_COLOURS = (
     ("Fail", "red"),
@@ -96,8 +103,6 @@ def events(cli: CliContext, /, name: str | None, follow: bool, limit: int, since
     if not follow:
         cli.show(response, view, lambda data: [str(event["seq"]) for event in data["events"]])
         return
-    from headworks.cli.broken_pipe import until_output_closes
-    from headworks.client.waiting import retry_unavailable
 
     def show(response: Events) -> None:
         is_table = cli.form in ("table", "wide")
@@ -118,8 +123,6 @@ def _follow_nodes(client: Client, answer: Events, query: dict[str, Any]) -> Iter
 
     Each node has its own sequence numbers, so each is polled by its own thread. Unreachable nodes are retried.
     """
-    from headworks.model.cluster.alert_copies import AlertCopies
-
     batches, copies = SimpleQueue[list[EventShape]](), AlertCopies()
 
     def without_copies(events: list[EventShape]) -> list[EventShape]:
@@ -151,17 +154,12 @@ def _follow_nodes(client: Client, answer: Events, query: dict[str, Any]) -> Iter
 
 
 def _check_kind(kind: str) -> None:
-    from headworks.config.reading.suggestions import did_you_mean
-    from headworks.model.event_kinds import HISTORY_KINDS
-
     if kind not in HISTORY_KINDS:
         raise Refused(f"cannot filter events: unknown kind {kind}", hint=did_you_mean(kind, HISTORY_KINDS))
 
 
 def _resolve_subject(client: Client, name: str | None) -> str | None:
     """Resolve NAME to an event filter: an instance, a unit with all its instances, or a request ID."""
-    from headworks.host.output.files import was_unit
-
     if name is None or re.fullmatch(r"[0-9a-f]{12}|platform", name):
         return name
     if was_unit(client.home, unit_of(name)) and not any(
@@ -184,8 +182,6 @@ def change_lines(response: Events, display: Display, *, with_plans: bool) -> lis
 
 
 def _change_lines(event: EventShape, display: Display, *, with_plans: bool) -> Iterator[str]:
-    from headworks.cli.plan_output import settings_in
-
     change = event["data"]
     if "outcome" not in change:  # a summary, from a node that was rolled back to an older version
         yield event_line(event, display)

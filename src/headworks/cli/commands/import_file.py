@@ -19,6 +19,9 @@ from headworks.cli.text import Display
 from headworks.errors import Conflict
 from headworks.foundation.files import sync_tree
 from headworks.foundation.sizes import pluralize
+lazy from headworks.config.importers import convert_files, read_file
+lazy from headworks.operations.import_sources import crontabs, evaluate_javascript, is_file, systemd_units
+lazy from headworks.operations.local_zone import local_zone
 
 WRITTEN = "platform.yaml"
 SCRIPTS = (".js", ".cjs", ".mjs")
@@ -64,10 +67,6 @@ def import_file(
     hw import crontab supervisord.conf --write
     hw import --from-system nginx.service /etc/supervisord.conf --write
     """
-    from headworks.config.importers import convert_files, read_file
-    from headworks.operations.import_sources import crontabs, evaluate_javascript, is_file, systemd_units
-    from headworks.operations.local_zone import local_zone
-
     if not files and not from_system:
         raise click.UsageError("specify a file or --from-system")
     directory = Path() if from_system else _target_directory(files)

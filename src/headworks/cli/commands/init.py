@@ -11,7 +11,8 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+lazy from collections.abc import Iterable
 
 import click
 
@@ -31,9 +32,9 @@ from headworks.foundation.control_characters import escape_controls, json_text
 from headworks.foundation.files import sync_tree
 from headworks.native import IS_WINDOWS
 from headworks.native.paths import quote
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+lazy from headworks.config.importers.merging import free_name, plain_name
+lazy from headworks.operations.first_chart.device_url import lacks_password, with_password
+lazy from headworks.operations.first_chart.drafting import InitOrder, draft_platform, store_secrets
 
 SHOWN_READINGS_MAX = 40
 CELL_CHARS_MAX = 60
@@ -169,9 +170,6 @@ def init(
 
 
 def _init_from_device(cli: CliContext, directory: Path, url: str, tags: str | None, wait_s: float) -> None:
-    from headworks.operations.first_chart.device_url import lacks_password, with_password
-    from headworks.operations.first_chart.drafting import InitOrder, draft_platform, store_secrets
-
     _check_free(directory, ())
     if lacks_password(url) and sys.stdin.isatty():
         url = with_password(url, click.prompt("Password", default="", show_default=False, hide_input=True, err=True))
@@ -214,8 +212,6 @@ def _starter_files(directory: Path) -> dict[Path, bytes]:
 
 def _platform_name(directory: Path) -> str:
     """A new platform is named after its directory, unless this user already has one of that name."""
-    from headworks.config.importers.merging import free_name, plain_name
-
     return free_name(plain_name(directory.resolve().name) or "platform", set(map(name_of, known_homes())))
 
 

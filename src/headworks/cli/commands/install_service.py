@@ -15,6 +15,9 @@ from headworks.cli.declaration import declare
 from headworks.cli.options import home_option
 from headworks.native import IS_LINUX
 from headworks.native.terminals import is_terminal
+lazy from headworks.native.services import describe
+lazy from headworks.operations import portable_service
+lazy from headworks.operations.machine import systemd_service
 
 
 @declare(role="admin", recorded="by_command")
@@ -37,26 +40,21 @@ def install_service(cli: CliContext, only_print: bool, remove: bool) -> None:
     if not IS_LINUX:
         _manage_portable_service(cli, home, only_print=only_print, remove=remove)
         return
-    from headworks.operations.machine.systemd_service import install, uninstall, unit_file_of
-
     if remove:
-        uninstall(cli.message, home)
+        systemd_service.uninstall(cli.message, home)
     elif only_print:
-        print_lines(unit_file_of(home).splitlines())
+        print_lines(systemd_service.unit_file_of(home).splitlines())
     else:
-        install(cli.message, home)
+        systemd_service.install(cli.message, home)
 
 
 def _manage_portable_service(cli: CliContext, home: Path, *, only_print: bool, remove: bool) -> None:
-    from headworks.native.services import describe
-    from headworks.operations.portable_service import definition_of, install, uninstall
-
     if remove:
-        uninstall(cli.message, home)
+        portable_service.uninstall(cli.message, home)
     elif only_print:
-        print_lines(describe(definition_of(home)).splitlines())
+        print_lines(describe(portable_service.definition_of(home)).splitlines())
     else:
-        install(cli.message, home, _ask_password)
+        portable_service.install(cli.message, home, _ask_password)
 
 
 def _ask_password(user: str) -> str:

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -46,13 +46,14 @@ from headworks.names import (
     unit_of,
 )
 from headworks.operations.times import clock
-
-if TYPE_CHECKING:
-    from headworks.client.node_output import AllFollower
-    from headworks.foundation.redact import Redactor
-    from headworks.host.output.follower import Follower
-    from headworks.host.output.lines import Line
-    from headworks.host.output.reader import LogQuery
+lazy from headworks.client.node_output import AllFollower
+lazy from headworks.foundation.redact import Redactor
+lazy from headworks.host.output.files import instances
+lazy from headworks.host.output.follower import Follower
+lazy from headworks.host.output.lines import Line
+lazy from headworks.host.output.reader import LogQuery, read_logs
+lazy from headworks.host.output.written import wait_for_output
+lazy from headworks.operations.times import instant
 
 NAME_COLOURS = ("cyan", "yellow", "green", "magenta", "blue")
 TAIL = 100  # default number of lines, so that a whole day does not flood the terminal
@@ -92,8 +93,6 @@ def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, ti
         return
     run = named_run(names, chosen)
     if run is not None and not follow:
-        from headworks.host.output.written import wait_for_output
-
         _check_run_exists(cli, run)
         if pid_of(cli.home, "system") is not None and "@" not in run:
             wait_for_output(cli.home, run)
@@ -137,8 +136,6 @@ class _Sources:
 
     def past(self, query: LogQuery, choice: dict[str, Any]) -> Iterator[Line]:
         """The lines logged so far."""
-        from headworks.host.output.reader import read_logs
-
         local = read_logs(self._home, self._local_names, query) if self._local_names else iter(())
         if self._others is None or not (self._remote_names or self._is_all):
             return local
@@ -148,8 +145,6 @@ class _Sources:
 
     def follower(self, query: LogQuery, choice: dict[str, Any]) -> Follower | AllFollower:
         """A follower for the selected logs."""
-        from headworks.host.output.follower import Follower
-
         local = Follower(self._home, [] if self._is_all else self._local_names, query) if self._includes_local else None
         if self._others is None or not (self._remote_names or self._is_all):
             assert local is not None
@@ -190,8 +185,6 @@ def _instances(
     cli: CliContext, names: tuple[str, ...], selector: Selector, others: OtherNodes | None = None
 ) -> list[str]:
     """The selected instances that have logs."""
-    from headworks.host.output.files import instances
-
     local_node = "" if others is None else others.here
     with_logs = instances(cli.home) if others is None or cli.node in (None, EVERY, local_node) else []
     if not with_logs and pid_of(cli.home) is None:
@@ -231,8 +224,6 @@ def _resolve(client: Client, words: Sequence[str], with_logs: Sequence[str], loc
 
 def _explain_missing(cli: CliContext, missing: set[str]) -> None:
     """Explain why these instances have no log directory."""
-    from headworks.host.output.files import instances
-
     running: set[str] = set()
     with suppress(Error):
         running = {name_of(unit) for unit in cli.client().at_once().units()["units"] if unit["pid"]}
@@ -279,9 +270,6 @@ def _build_query(
     run: str | None, options: dict[str, Any], *, all_of_it: bool, redact: Redactor | None = None
 ) -> LogQuery:
     """Build the query from the command's options."""
-    from headworks.host.output.reader import LogQuery
-    from headworks.operations.times import instant
-
     since, until, tail, grep, level = (options[name] for name in ("since", "until", "tail", "grep", "level"))
     try:
         pattern = re.compile(os.fsencode(grep)) if grep else None

@@ -38,6 +38,13 @@ from headworks.foundation.control_characters import one_line
 from headworks.foundation.sizes import pluralize
 from headworks.operations.platform_start import EarlyBoot, rollback_on_failure, start, warn_if_outside_service
 from headworks.operations.times import clock
+lazy from headworks.cli.fleet_status import fleet_view
+lazy from headworks.cli.node_inventory import ansible_inventory, inventory_view
+lazy from headworks.nodes import former_membership, invitation, joining
+lazy from headworks.nodes.identity import checked_name, host_and_port, usual_name
+lazy from headworks.nodes.setup_files import files_to_send, own_setup
+lazy from headworks.operations.machine.cloud_init import invite_with_user_data
+lazy from headworks.operations.machine.new_machine import NewMachine
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 JOIN_TIMEOUT_S = 120.0
@@ -115,8 +122,6 @@ def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, edge: bool,
     """
     options |= {"edge": True} if edge else {}  # an older system process rejects the field
     if cloud_init:
-        from headworks.operations.machine.cloud_init import invite_with_user_data
-
         response = invite_with_user_data(cli.client(), options, setup, JOIN_TIMEOUT_S)
     elif setup:
         raise click.UsageError("--setup requires --cloud-init")
@@ -155,9 +160,6 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
     machine is set up the same way, using sudo; otherwise Headworks must already be installed there. The join token
     never appears on a command line. The options apply to the new node.
     """
-    from headworks.nodes.setup_files import files_to_send, own_setup
-    from headworks.operations.machine.new_machine import NewMachine
-
     if given["hw"] and given["setup"]:
         raise click.UsageError("--hw and --setup are mutually exclusive; use --hw if Headworks is already installed")
     cli.stays_root = True  # the platform's user has no SSH keys
@@ -191,8 +193,6 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
 
 def _options(options: dict[str, Any]) -> list[str]:
     """Validate the `settings` options and return them as arguments. boot.sh needs the address first."""
-    from headworks.nodes.identity import checked_name, host_and_port
-
     host_and_port(options["address"]), host_and_port(options["listen"])
     if options["node"]:
         checked_name(options["node"])
@@ -215,9 +215,6 @@ def join(cli: CliContext, /, word: str, **options: Any) -> None:
     To run several nodes on one machine, give each a name with --node NAME. Each has its own home directory; select one
     with `hw --node NAME` or HEADWORKS_NODE.
     """
-    from headworks.nodes import former_membership, invitation, joining
-    from headworks.nodes.identity import checked_name, host_and_port, usual_name
-
     cli.may_start = True
     word = sys.stdin.readline(TOKEN_CHARS_MAX).strip() if word == "-" else word
     invited = joining.located(invitation.read(word))
@@ -258,8 +255,6 @@ def show(cli: CliContext, name: str | None) -> None:
     Defaults to this machine, which need not be part of a cluster. The name `every` shows all nodes, and exits with
     status 69 if any of them does not respond.
     """
-    from headworks.cli.node_inventory import inventory_view
-
     client = cli.client()
     if name == socket.gethostname() and not client.fetch(NodeList, "GET", "/v1/nodes")["nodes"]:
         name = None
@@ -282,8 +277,6 @@ def status(cli: CliContext) -> None:
 
     No node is contacted, so offline nodes are included with their last reported state.
     """
-    from headworks.cli.fleet_status import fleet_view
-
     response = cli.client().fetch(Fleet, "GET", "/v1/fleet")
     cli.show(response, fleet_view, _names)
     _warn(cli, response)
@@ -300,8 +293,6 @@ def ls(cli: CliContext, ansible: bool) -> None:
         raise click.UsageError("--ansible cannot be combined with another output format")
     response = cli.client().fetch(NodeList, "GET", "/v1/nodes")
     if ansible:
-        from headworks.cli.node_inventory import ansible_inventory
-
         if response["warning"] and not response["nodes"]:
             raise Unavailable(f"cannot list the nodes: {response['warning']}")
         print_lines(ansible_inventory(response["nodes"]))

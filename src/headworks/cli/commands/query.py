@@ -17,6 +17,11 @@ from headworks.cli.query_extra import require_query_extra
 from headworks.cli.resident.caller import run_in_resident
 from headworks.errors import Refused
 from headworks.roles import check_topic
+lazy from headworks.cli import query_output
+lazy from headworks.foundation.sizes import size
+lazy from headworks.historian.queries import engine, limits, scan, tables
+lazy from headworks.native.machine import memory_bytes
+lazy from headworks.operations.platform_zone import zone_of
 
 REMOTE_DEADLINE_S, REMOTE_WAIT_S = 1200.0, 60.0
 REMOTE_MEMORY_BYTES = 512 << 20  # or a quarter of the machine's, if that is more
@@ -47,10 +52,6 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
         raise Refused("cannot use --csv with another output format", hint="omit --json and -o")
     require_query_extra(cli, "run the query")
     run_in_resident(cli)
-    from headworks.cli import query_output
-    from headworks.historian.queries import engine, limits, scan, tables
-    from headworks.operations.platform_zone import zone_of
-
     now, period = time.time(), scan.ALL_TIME
     zone = zone_of(cli.client())
     warnings: list[str] = []
@@ -72,10 +73,6 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
 
 def _admitted(cli: CliContext, memory: str) -> ExitStack:
     """Limit the process of a remote caller. Except for an administrator, wait for a slot, which the result holds."""
-    from headworks.foundation.sizes import size
-    from headworks.historian.queries import engine, limits
-    from headworks.native.machine import memory_bytes
-
     working_bytes = engine.memory_bytes(memory)
     if cli.is_remote:
         limits.restrict_process(working_bytes)

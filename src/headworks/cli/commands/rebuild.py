@@ -16,6 +16,10 @@ from headworks.client.responses import Upgrade
 from headworks.errors import Error, NotFound, Refused
 from headworks.model.limits import NAME
 from headworks.operations.listener import Listener
+lazy from headworks.cli.progress import until_closed
+lazy from headworks.host.releases.defects import STALE
+lazy from headworks.operations.releases.deployment import releases_of
+lazy from headworks.operations.releases.rebuilding import Rebuild
 
 
 @declare(role="admin", recorded="by_command", linux_feature="releases")
@@ -30,10 +34,6 @@ def rebuild(cli: CliContext, app: str, release: str | None) -> None:
     Runs `build:` of RELEASE, by default the current one, with the environment of your shell. Then restarts the services
     that use the release. Tests and migrations do not run. If the build fails, the previous files stay in place.
     """
-    from headworks.cli.progress import until_closed
-    from headworks.operations.releases.deployment import releases_of
-    from headworks.operations.releases.rebuilding import Rebuild
-
     client = cli.client()
     known = releases_of(client, app) if NAME.fullmatch(app) else []
     name = release or next((entry["name"] for entry in known if entry["state"] == "current"), "")
@@ -56,9 +56,6 @@ def with_rebuild(cli: CliContext, app: str, request: Callable[[], Upgrade]) -> U
     try:
         return request()
     except Refused as error:
-        from headworks.host.releases.defects import STALE
-        from headworks.operations.releases.rebuilding import Rebuild
-
         if error.code != STALE or "release" not in error.detail:
             raise
         Rebuild(Listener(cli.message), cli.client(), app, error.detail["release"]).in_foreground(force=False)

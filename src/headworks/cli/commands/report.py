@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -23,9 +23,13 @@ from headworks.foundation.control_characters import escape_controls
 from headworks.operations.applied_spec import applied_spec, report_named
 from headworks.operations.listener import ThrottledProgress
 from headworks.roles import check_topic
-
-if TYPE_CHECKING:  # it needs an extra
-    from headworks.historian.reports.running import ComputedReport
+lazy from headworks.historian.reports import documents, mailing, ranges, running
+lazy from headworks.historian.reports.display import LEGEND, TextTable, heading
+lazy from headworks.historian.reports.documents import file_content
+lazy from headworks.historian.reports.mailing import send_report
+lazy from headworks.historian.reports.running import ComputedReport, finished
+lazy from headworks.historian.spreadsheets import BYTE_ORDER_MARK
+lazy from headworks.native.programs import lower_priority
 
 FILE_FORMATS = ("csv", "json", "xlsx")
 
@@ -61,9 +65,6 @@ def report(cli: CliContext, /, name: str | None, **choice: Any) -> None:
     file_format = _file_format(cli, choice)
     require_query_extra(cli, "compute the report")
     run_in_resident(cli)
-    from headworks.historian.reports import documents, mailing, ranges, running
-    from headworks.native.programs import lower_priority
-
     declared = report_named(applied_spec(cli.client()), name)
     if cli.is_restricted:
         check_topic(declared.topic)
@@ -109,11 +110,6 @@ def _scheduled_time() -> float | None:
 def _deliver(
     cli: CliContext, computed: ComputedReport, file_format: str, choice: dict[str, Any], progress: ThrottledProgress
 ) -> None:
-    from headworks.historian.reports.documents import file_content
-    from headworks.historian.reports.mailing import send_report
-    from headworks.historian.reports.running import finished
-    from headworks.historian.spreadsheets import BYTE_ORDER_MARK
-
     content = finished(file_content(computed, file_format), progress) if file_format else b""
     if path := choice["file"]:
         try:
@@ -132,8 +128,6 @@ def _deliver(
 
 
 def _table_lines(computed: ComputedReport) -> Iterator[str]:
-    from headworks.historian.reports.display import LEGEND, TextTable, heading
-
     table = TextTable(computed.result.cells, computed.calendar)
     is_numeric = [column.type in ("number", "coverage") for column in table.columns]
     headings = [heading(column) + " " * (column.type == "number") for column in table.columns]

@@ -57,6 +57,7 @@ from headworks.operations.offsite.kit import Kit, keep_attachments, read_kit, re
 from headworks.operations.offsite.restic import Restic
 from headworks.operations.services.downloads import reinstall_extras, reinstall_nginx
 from headworks.operations.times import clock, instant, last_moment
+lazy from headworks.operations.topics.restored_topic import import_topic
 
 WHOLE_HOME_OPTIONS = ("list", "dumps", "into", "replace")
 HW = (sys.executable, "-P", "-c", "from headworks.cli.entry_point import run; run()")
@@ -271,8 +272,6 @@ def _restore_one(cli: CliContext, file: Path, kit: Kit | None, options: dict[str
                     restored = fetching.restore_cut(restic, archive, copy, progress, subject.needs)
         is_complete = subject.check(msgspec.convert(restored, Report))
         if subject.kind == "topic":
-            from headworks.operations.topics.restored_topic import import_topic
-
             note = import_topic(cli.message, cli.client(), copy, subject.name, new_name)
         else:
             steps = {"service": extraction.place_service, "volume": extraction.place_volume}

@@ -25,6 +25,8 @@ from headworks.exit_codes import Exit
 from headworks.names import instance_of, run_number, short, short_names
 from headworks.operations.drift import refuse_first_version, warn_of_edits
 from headworks.operations.times import ahead, clock
+lazy from headworks.host.output.reader import LogQuery
+lazy from headworks.host.output.written import is_fully_journaled
 
 QUEUE_POLL_INTERVAL_S = 2.0  # polling interval while a run is queued
 OUTPUT_TIMEOUT_S = 30.0  # on a busy disk, a run's last lines can arrive this long after it ends
@@ -177,9 +179,6 @@ def turn_of(instances: Iterable[InstanceShape], request: Request) -> tuple[bool,
 
 def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | None) -> Request:
     """Stream the output of the request's runs until they have ended."""
-    from headworks.host.output.reader import LogQuery
-    from headworks.host.output.written import is_fully_journaled
-
     request = turn.request
     before: dict[str, int] = request["runs"]  # the newest run of each instance at the time of the request
     deadline = None if timeout_s is None else time.monotonic() + timeout_s

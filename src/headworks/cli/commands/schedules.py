@@ -32,6 +32,8 @@ from headworks.model.supervision.selection import Selector
 from headworks.names import short, unit_of
 from headworks.operations.drift import refuse_first_version
 from headworks.operations.times import ahead, clock, end, instant, is_time, last_moment
+lazy from headworks.cli.commands.configuration import applied
+lazy from headworks.operations.machine_hints import other_zones
 
 FIRINGS, UNITS_MAX = 10, 1000
 
@@ -204,9 +206,6 @@ def next(cli: CliContext, /, name: str | None, count: int | None, **options: Any
 
 def _print_zones(cli: CliContext, client: Client) -> None:
     """Point out schedules in other time zones, since the table shows this machine's local time."""
-    from headworks.cli.commands.configuration import applied
-    from headworks.operations.machine_hints import other_zones
-
     with suppress(Error):
         spec = applied(client.at_once())
         host_zone, others = other_zones(spec.units.values() if spec is not None else ())

@@ -11,6 +11,11 @@ from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import home_option
 from headworks.errors import Refused
+lazy from headworks import unit
+lazy from headworks.cli.commands.metrics import address
+lazy from headworks.operations.topics.connection import connected
+lazy from headworks.schema_registry.server import RegistryServer
+lazy from headworks.schema_registry.topic import StoredRegistry
 
 
 @declare(role=None, recorded=None)
@@ -25,12 +30,6 @@ def schema_registry(cli: CliContext, listen: str, topic: str) -> None:
     Runs in the foreground. Implements the part of the Confluent Schema Registry API that Avro and JSON Schema
     serializers use.
     """
-    from headworks import unit
-    from headworks.cli.commands.metrics import address
-    from headworks.operations.topics.connection import connected
-    from headworks.schema_registry.server import RegistryServer
-    from headworks.schema_registry.topic import StoredRegistry
-
     listen_address = address(listen)
     with connected(cli.client()) as (cluster, _):
         stored = StoredRegistry(cluster, topic)

@@ -34,6 +34,7 @@ from headworks.names import EVERY
 from headworks.native.private_directories import make_private_directory
 from headworks.operations.applied_files import note_states
 from headworks.operations.platform_start import home_mode
+lazy from headworks.operations.offsite.keys import add_key
 
 TERMINAL_LINE_BYTES_MAX = 4095  # Linux discards the rest of a longer line
 _local = click.option("--local", is_flag=True, help="Change only this node's copy, and do not share it.")
@@ -289,8 +290,6 @@ def _add_backup_key(cli: CliContext, name: str, value: str) -> bool:
     """If the secret is the key of the off-site backups, let the new value open them first. Returns whether it is."""
     if not (cli.home / Layout.SERVICE_PINS / f"{TASK}.json").exists():
         return False
-    from headworks.operations.offsite.keys import add_key
-
     try:
         return add_key(cli.home.absolute(), name, value, cli.message)
     except Error as error:

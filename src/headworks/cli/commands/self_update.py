@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -14,9 +14,15 @@ from headworks.client import Answer
 from headworks.errors import Refused
 from headworks.exit_codes import Exit
 from headworks.host.platform_versions import HEALTHY_FOR_S
-
-if TYPE_CHECKING:
-    from headworks.operations.self_update.environment import UpdateOptions
+lazy from headworks.operations.self_update.cluster import abort_update, update_nodes
+lazy from headworks.operations.self_update.environment import UpdateOptions
+lazy from headworks.operations.self_update.installed import (
+    other_installation,
+    plan_installed,
+    unused_bundle,
+    use_installed,
+)
+lazy from headworks.operations.self_update.upgrade import plan_lines, upgrade
 
 
 def version_options(function: Function) -> Function:
@@ -57,15 +63,6 @@ def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: 
 
     `hw releases headworks` lists the installed versions, and `hw rollback headworks` restores the previous one.
     """
-    from headworks.operations.self_update.environment import UpdateOptions
-    from headworks.operations.self_update.installed import (
-        other_installation,
-        plan_installed,
-        unused_bundle,
-        use_installed,
-    )
-    from headworks.operations.self_update.upgrade import upgrade
-
     if cli.node is not None:
         if installed or options["detach"]:
             raise click.UsageError("--node cannot be combined with --installed or --detach")
@@ -90,8 +87,6 @@ def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: 
 
 def show_update(cli: CliContext, update: Answer) -> None:
     """Print the plan or the result of an update. Exits with status 6 after a rollback, and 124 after a timeout."""
-    from headworks.operations.self_update.upgrade import plan_lines
-
     lines = [update["result"]] if "result" in update else plan_lines(update)
     cli.show(update, lambda *_: lines, lambda data: [data["to"]])
     if code := {"failed": Exit.ROLLED_BACK, "open": Exit.TIMEOUT}.get(update.get("status", "")):
@@ -99,8 +94,6 @@ def show_update(cli: CliContext, update: Answer) -> None:
 
 
 def _update_nodes(cli: CliContext, source: str, options: UpdateOptions, *, abort: bool) -> None:
-    from headworks.operations.self_update.cluster import abort_update, update_nodes
-
     if abort:
         if source or options.only_plan:
             raise click.UsageError("--abort cannot be combined with a version or --plan")

@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 import click
+lazy import yaml
 
 from headworks.cli.commands.configuration import applied, layers
 from headworks.cli.commands.service_databases import clone_database, export_database, import_database
@@ -20,6 +21,22 @@ from headworks.client.responses import ReplicatedServices, ServiceList, ServiceS
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.foundation.sizes import size
 from headworks.names import short
+lazy from headworks.cli.commands.exec_command import exec_in_unit
+lazy from headworks.cli.replicated_services import recover_replicated
+lazy from headworks.config import Checks, load
+lazy from headworks.config.recipes.architecture import SUBDIRS
+lazy from headworks.config.recipes.programs import check_packages
+lazy from headworks.config.recipes.recipe import RECIPE_FILE, SHIPPED
+lazy from headworks.config.recipes.service_keys import VERSION
+lazy from headworks.host.data_directories import DataDirectory
+lazy from headworks.host.service_data import upgrade_file
+lazy from headworks.host.volumes.local import LocalVolume
+lazy from headworks.model.supervision.volumes import DATA_SUFFIX, VolumeSpec
+lazy from headworks.operations.proxy_setup import NGINX_PACKAGES, uses_proxy
+lazy from headworks.operations.services import conda, maven, removal, replicated
+lazy from headworks.operations.services.packages import scratch_in
+lazy from headworks.operations.services.removal import data_paths
+lazy from headworks.operations.services.upgrade import upgrade_service
 
 
 @click.group()
@@ -66,8 +83,6 @@ def exec_program(cli: CliContext, name: str, command: tuple[str, ...]) -> None:
     For example, `hw service exec db psql` connects as the administrator. All arguments after NAME belong to the
     program, which runs in the current directory. Otherwise this works like `hw exec`.
     """
-    from headworks.cli.commands.exec_command import exec_in_unit
-
     if not (command := command[1:] if command[0] == "--" else command):
         raise click.UsageError("Missing argument 'COMMAND...'.")
     exec_in_unit(cli, find_service(cli, name)[1].full_name, command, keeps_directory=True)
@@ -91,9 +106,6 @@ def upgrade(cli: CliContext, name: str, version: str, abort: bool) -> None:
     version, bound units are stopped while the data is moved to a new directory; the old one is kept. A failed upgrade
     is rolled back. After an interruption, run the command again.
     """
-    from headworks.config.recipes.service_keys import VERSION
-    from headworks.operations.services.upgrade import upgrade_service
-
     if version and not VERSION.fullmatch(version):
         raise Refused(f"cannot upgrade {name}: {version!r} is not a version", hint="use a number such as 18 or 18.2")
     if (definition := find_replicated(cli, short(name))) is not None:
@@ -131,8 +143,6 @@ def replace_member(cli: CliContext, name: str, node: str, new_node: str) -> None
     The new member starts empty on NEW_NODE, by default on the same node, and copies the data from the other members.
     Any data of the old member is set aside.
     """
-    from headworks.operations.services import replicated
-
     if (definition := find_replicated(cli, name := short(name))) is None:
         raise NotFound(f"cannot find the replicated service {name!r}", hint="list services with `hw service ls`")
     client = cli.client()
@@ -158,8 +168,6 @@ def recover(cli: CliContext, name: str, node: str, empty: bool, yes: bool) -> No
 
     The surviving or restored member on NODE becomes the only one. Add members afterwards with `hw apply`.
     """
-    from headworks.cli.replicated_services import recover_replicated
-
     if (definition := find_replicated(cli, name := short(name))) is None:
         raise NotFound(f"cannot find the replicated service {name!r}", hint="list services with `hw service ls`")
     node = recover_replicated(cli, definition, node, empty=empty, confirmed=yes)
@@ -180,10 +188,6 @@ def rm(cli: CliContext, name: str, old: bool, yes: bool) -> None:
     First remove the service and its bindings from the configuration, and apply it. A replicated service is stopped
     and deleted on all nodes.
     """
-    from headworks.host.volumes.local import LocalVolume
-    from headworks.model.supervision.volumes import DATA_SUFFIX, VolumeSpec
-    from headworks.operations.services import removal
-
     rows = {row["name"]: row for row in cli.client().fetch(ServiceList, "GET", "/v1/services")["services"]}
     definition = find_replicated(cli, name := short(name))
     if definition is not None and not old:
@@ -210,8 +214,6 @@ def rm(cli: CliContext, name: str, old: bool, yes: bool) -> None:
 
 
 def _old_data(cli: CliContext, row: ServiceShape) -> list[Path]:
-    from headworks.host.service_data import upgrade_file
-
     name = row["name"]
     if upgrade_file(cli.home, name).exists():
         message = f"cannot delete the old data of {name}: its upgrade is unfinished"
@@ -222,9 +224,6 @@ def _old_data(cli: CliContext, row: ServiceShape) -> list[Path]:
 
 
 def _unused_data(cli: CliContext, row: ServiceShape) -> list[Path]:
-    from headworks.host.data_directories import DataDirectory
-    from headworks.operations.services.removal import data_paths
-
     name, client = row["name"], cli.client()
     if row["state"] != "unused":
         cause = f"bound to {', '.join(map(short, row['bindings']))}" if row["bindings"] else "still declared"
@@ -257,11 +256,6 @@ def fetch(
     Adds the conda packages for the nearest platform.yaml, or the given ones, to DIRECTORY. Copy it to the other
     machine, and set HEADWORKS_PACKAGES to its path there.
     """
-    from headworks.config.recipes.architecture import SUBDIRS
-    from headworks.config.recipes.programs import check_packages
-    from headworks.operations.services import conda, maven
-    from headworks.operations.services.packages import scratch_in
-
     check_packages(packages)
     environments, jars = _recipe_packages(recipes) if recipes or packages else _declared_packages()
     environments += [packages] if packages else []
@@ -282,10 +276,6 @@ def fetch(
 
 
 def _recipe_packages(names: tuple[str, ...]) -> tuple[list[tuple[str, ...]], list[str]]:
-    import yaml
-
-    from headworks.config.recipes.recipe import RECIPE_FILE, SHIPPED
-
     shipped = {path.parent.name: path for path in sorted(SHIPPED.glob(f"*/{RECIPE_FILE}"))}
     if unknown := [name for name in names if name not in shipped]:
         raise NotFound(f"cannot find the recipe {unknown[0]!r}", hint=f"available: {', '.join(shipped)}")
@@ -295,9 +285,6 @@ def _recipe_packages(names: tuple[str, ...]) -> tuple[list[tuple[str, ...]], lis
 
 
 def _declared_packages() -> tuple[list[tuple[str, ...]], list[str]]:
-    from headworks.config import Checks, load
-    from headworks.operations.proxy_setup import NGINX_PACKAGES, uses_proxy
-
     loaded = load(layers(None, ()), checks=Checks(environment=dict(os.environ), packages_only=True))
     environments = {pin.programs.packages for _, pin in loaded.provisioning.services.values()} - {()}
     if uses_proxy(loaded.spec.units.values()):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 import click
 
@@ -19,9 +19,11 @@ from headworks.errors import Error, Refused
 from headworks.foundation import files
 from headworks.model.limits import NAME
 from headworks.names import short
-
-if TYPE_CHECKING:
-    from headworks.operations.services.databases import Databases
+lazy from headworks.cli.progress import until_closed
+lazy from headworks.model.recipes.bindings import clients_of
+lazy from headworks.operations.backup.writing import stored_state
+lazy from headworks.operations.services.databases import Databases
+lazy from headworks.operations.services.removal import exclusive_change
 
 replace_option = click.option("--replace", is_flag=True, help="Replace a database that already has tables.")
 
@@ -90,16 +92,11 @@ def clone_database(cli: CliContext, name: str, source: str, target: str, replace
 
 
 def _databases(cli: CliContext, name: str) -> Databases:
-    from headworks.operations.backup.writing import stored_state
-    from headworks.operations.services.databases import Databases
-
     home, unit = cli.home.absolute(), find_service(cli, name)[1]
     return Databases(home, stored_state(home), unit.full_name)
 
 
 def _change(cli: CliContext, name: str, app: str, load: Callable[[Databases], None], *, replace: bool) -> None:
-    from headworks.operations.services.removal import exclusive_change
-
     databases = _databases(cli, name)
     with exclusive_change(cli.home):
         has_data = databases.namespace(app) in databases.with_data()
@@ -112,9 +109,6 @@ def _change(cli: CliContext, name: str, app: str, load: Callable[[Databases], No
 
 def _restart_clients(cli: CliContext, name: str, app: str) -> None:
     """Their connections were closed, and their caches describe the old data."""
-    from headworks.cli.progress import until_closed
-    from headworks.model.recipes.bindings import clients_of
-
     (platform, service), client = find_service(cli, name), cli.client()
     units = {item.unit for item in clients_of(platform.units, service.full_name) if item.namespace == app}
     running = [

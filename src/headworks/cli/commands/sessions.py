@@ -13,11 +13,11 @@ from headworks.cli.options import home_option, output_options
 from headworks.cli.text import Display, age, columns
 from headworks.client.responses import Sessions
 from headworks.errors import Refused
+lazy from headworks.cli.session_terminal import run
+lazy from headworks.foundation.durations import duration
 
 
 def _duration(_: click.Context, __: click.Parameter, text: str | None) -> float | None:
-    from headworks.foundation.durations import duration
-
     try:
         return None if text is None else duration(text)
     except ValueError as error:
@@ -43,8 +43,6 @@ def session(cli: CliContext, lines: tuple[str, ...], for_s: float | None) -> int
     web`. Enter `help` for the syntax. Timers and triggers end with the session. If stdin is a pipe, each line is run as
     a command.
     """
-    from headworks.cli.session_terminal import run
-
     return run(cli, lines, for_s)
 
 

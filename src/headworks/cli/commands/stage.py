@@ -15,6 +15,8 @@ from headworks.cli.topics.stage_repair import repair
 from headworks.client import Answer
 from headworks.foundation.sizes import pluralize
 from headworks.model.stage.commands import Acknowledge, ReplaySource
+lazy from headworks.cli.topics.stage_preview import PreviewOptions, preview
+lazy from headworks.operations.topics import stage_commands
 
 
 @click.group()
@@ -36,8 +38,6 @@ def ack(cli: CliContext, name: str) -> None:
 
     Incidents, such as lost records, appear in `hw status` until they are acknowledged. Use NAME@NODE for another node.
     """
-    from headworks.operations.topics import stage_commands
-
     response = stage_commands.run(cli.client(), Acknowledge(name), cli.message)
     cli.show(response, lambda data, _: [f"acknowledged {pluralize(len(data['incidents']), 'incident')} of {name}"])
 
@@ -66,8 +66,6 @@ def try_stage(cli: CliContext, /, name: str, **options: Any) -> None:
     Transforms the newest source records without writing to the targets. Runs the applied stage by default, and warns
     if the file differs. A stage that reads a device or a database also works while the platform is not running.
     """
-    from headworks.cli.topics.stage_preview import PreviewOptions, preview
-
     preview(cli, name, PreviewOptions(**options))
 
 
@@ -95,8 +93,6 @@ def replay_stage(
     The stage is stopped while its position is reset. Records already delivered to its targets are not removed.
     A stage with a window restarts at the beginning of a window whose records are all retained.
     """
-    from headworks.operations.topics import stage_commands
-
     response = stage_commands.run(cli.client(), ReplaySource(name, start, target, partial_windows, yes), cli.message)
     cli.show(response, _positions_table)
     if not yes:

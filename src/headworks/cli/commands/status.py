@@ -39,6 +39,8 @@ from headworks.names import instance_of, short, short_names, split_node, unit_of
 from headworks.operations.applied_files import edited
 from headworks.operations.drift import missing_directory_warnings, older_system, outdated
 from headworks.operations.times import clock
+lazy from headworks.cli.commands.health import past, view
+lazy from headworks.host.output.reader import LogQuery, read_logs
 
 EVENTS, LINES = 5, 5
 POOLS_MAX, SKIPPED_MAX, TARGETS_MAX = 3, 3, 3
@@ -115,8 +117,6 @@ def _unit_with_conditions(client: Client, name: str) -> UnitDetail:
 
 def _status_at(cli: CliContext, name: str | None, at: str) -> None:
     """Show the health history at that time: unhealthy units, and the machine."""
-    from headworks.cli.commands.health import past, view
-
     if name is not None:
         raise Refused("cannot use --at with a unit name", hint=f"hw events {short(name)} --since {at!r}")
     response = cli.all_nodes().health(at=past(at, time.time()))
@@ -135,8 +135,6 @@ def _redacted(cli: CliContext, details: Answer) -> Answer:
 
 def _fetch_details(client: Client, name: str | None, platform: Platform | None = None) -> Answer:
     """Fetch recent events and output, plus configuration drift for the platform or the explanation for a unit."""
-    from headworks.host.output.reader import LogQuery, read_logs
-
     digest = (platform.get("digest") or "") if platform else ""
     details: dict[str, Any] = {"events": [], "lines": [], "edited": edited(client.home, digest)}
     if platform is not None:

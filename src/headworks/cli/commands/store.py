@@ -10,6 +10,7 @@ import time
 from functools import partial
 from pathlib import Path
 from urllib.parse import quote
+lazy import json
 
 import click
 
@@ -25,6 +26,10 @@ from headworks.config.hosted_store import ADDRESSES, PORT
 from headworks.errors import from_dict
 from headworks.foundation.sizes import size
 from headworks.operations.times import clock
+lazy from headworks.client.store_file import saved_entries
+lazy from headworks.operations.hosted_store import hosting
+lazy from headworks.operations.hosted_store.hosting import recover_majority, remove_superseded
+lazy from headworks.store.types import VALUE_BYTES_MAX
 
 SECONDS_MAX = 60.0
 POLL_INTERVAL_S = 0.2
@@ -76,8 +81,6 @@ def put(cli: CliContext, key: str, value: str) -> None:
 
     KEY must start with /user/ or /shared/user/. If VALUE is `-`, it is read from stdin.
     """
-    from headworks.store.types import VALUE_BYTES_MAX
-
     # One byte more than the limit is enough for the platform to reject the value.
     data = sys.stdin.buffer.read(VALUE_BYTES_MAX + 1) if value == "-" else value.encode("utf-8", "surrogateescape")
     _exchange(cli, "PUT", key, data)
@@ -111,8 +114,6 @@ def move(cli: CliContext, address: str, replace: bool, force: bool) -> None:
     """
     body = {"address": address, "replace": replace, **({"force": True} if force else {})}
     response = cli.client().fetch(StorePlaceShape, "PUT", "/v1/nodes/store", body, timeout_s=MOVE_TIMEOUT_S)
-    from headworks.operations.hosted_store.hosting import remove_superseded
-
     remove_superseded(cli.client(), cli.message)
     _show_location(cli, response)
 
@@ -144,8 +145,6 @@ def host(
     to resume after an interruption, to repair a member, or with other NODES to replace one. NODES defaults to the
     current members.
     """
-    from headworks.operations.hosted_store import hosting
-
     if clean and (nodes or engine or port or rebuild):
         raise click.UsageError("--clean cannot be combined with NODES, --engine, --port or --rebuild.")
     if clean:
@@ -175,14 +174,10 @@ def recover(cli: CliContext, file: Path | None, yes: bool) -> None:
     it, and existing keys are not overwritten.
     """
     if file is None:
-        from headworks.operations.hosted_store.hosting import recover_majority
-
         node = recover_majority(cli.client(), cli.message, confirmed=yes)
         cli.message(f"recovered the cluster store on {node}; it has only one copy until you run `hw store host`")
         cli.message("remove the lost nodes with `hw node rm`, and check `hw status`")
         return
-    from headworks.client.store_file import saved_entries
-
     saved = saved_entries(cli.home, file)
     existing = {entry["key"] for entry in cli.client().fetch(Entries, "GET", "/v1/store", prefix="/user")["entries"]}
     missing = {key: value for key, value in saved.items() if key not in existing}
@@ -223,8 +218,6 @@ def _exchange(cli: CliContext, method: str, key: str, value: bytes | None = None
     path = f"/v1/store/{quote(_absolute_key(key)[1:], errors=ANY_BYTES)}"
     status, body = cli.client().exchange(method, path, value, timeout_s=SECONDS_MAX)
     if status >= 400:
-        import json
-
         raise from_dict(json.loads(body))
     return body
 

@@ -14,7 +14,10 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import termios
+lazy import tty
+lazy from types import FrameType
 
 import click
 
@@ -30,9 +33,10 @@ from headworks.client.waiting import trouble_of
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
 from headworks.native import IS_LINUX
-
-if TYPE_CHECKING:
-    from types import FrameType
+lazy from headworks.cli.commands.down import stop_platform
+lazy from headworks.cli.replicated_services import check_shutdown
+lazy from headworks.cli.top.live_view import watch
+lazy from headworks.cli.top.screen import can_draw
 
 POLL_INTERVAL_S = 1.0
 QUESTION = "\n  d, Ctrl-C  detach and keep running   s  stop everything   other keys  back\n"
@@ -49,8 +53,6 @@ def top(cli: CliContext) -> None:
     Problems are listed first, with causes and suggested fixes. Select a unit to view its logs or to start, stop or
     restart it. Press `?` for keyboard shortcuts.
     """
-    from headworks.cli.top.live_view import watch
-
     if not _is_drawable():
         is_terminal = sys.stdin.isatty() and sys.stdout.isatty()
         reason = (
@@ -66,8 +68,6 @@ def top(cli: CliContext) -> None:
 
 def _is_drawable() -> bool:
     """Whether stdin and stdout are a terminal that supports cursor movement."""
-    from headworks.cli.top.screen import can_draw
-
     return sys.stdout.isatty() and sys.stdin.isatty() and can_draw(os.environ)
 
 
@@ -76,8 +76,6 @@ def stay(cli: CliContext, client: Client, notice: str = "") -> None:
     if not (IS_LINUX and _is_drawable()):
         _print_changes(cli, client)
         return
-    from headworks.cli.top.live_view import watch
-
     while (units := client.units_or_none()) is not None:
         try:
             watch(cli, client, units, "q detach or stop", notice)
@@ -96,9 +94,6 @@ def stay(cli: CliContext, client: Client, notice: str = "") -> None:
         cli.message(f"{cli.platform} was stopped")
         return
     if key == "s":
-        from headworks.cli.commands.down import stop_platform
-        from headworks.cli.replicated_services import check_shutdown
-
         check_shutdown(cli)
         stop_platform(cli)
     else:
@@ -122,9 +117,6 @@ def _key() -> str:
 @contextmanager
 def _single_keys() -> Iterator[None]:
     """Put the terminal in cbreak mode: no line buffering or echo, but Ctrl-C still raises SIGINT."""
-    import termios
-    import tty
-
     terminal = sys.stdin.fileno()
     before = termios.tcgetattr(terminal)
     try:
@@ -161,7 +153,7 @@ def _print_changes(cli: CliContext, client: Client) -> None:
                     return
                 cli.message(error.message)
             time.sleep(POLL_INTERVAL_S)
-    except (KeyboardInterrupt, SystemExit):
+    except KeyboardInterrupt, SystemExit:
         pass
     print_detached(cli)
     raise click.exceptions.Exit(Exit.TERMINATED if signal.SIGTERM in received else Exit.INTERRUPTED)

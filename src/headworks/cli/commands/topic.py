@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -27,9 +27,20 @@ from headworks.operations.topics.connection import (
     connected,
     shared_topics_node,
 )
-
-if TYPE_CHECKING:
-    from headworks.streams.client.interface import KafkaClient
+lazy from headworks.cli.topics import tables
+lazy from headworks.cli.topics.limits import limits_response, limits_view
+lazy from headworks.cli.topics.manage import empty_topic, forget_group, remove, repair_topic, reset_group, reset_view
+lazy from headworks.cli.topics.records import RecordFilter, show_records, write_records
+lazy from headworks.cli.topics.replicas import print_plan
+lazy from headworks.model.stage.specs import shared_name
+lazy from headworks.operations.platform_zone import zone_of
+lazy from headworks.operations.topics.csv_import import import_csv
+lazy from headworks.operations.topics.export_import import read_files, write_files
+lazy from headworks.operations.topics.migration import abort_migration, migrate_topics
+lazy from headworks.operations.topics.positions import parse_position
+lazy from headworks.operations.topics.redrive import RedriveOptions, redrive_records
+lazy from headworks.streams.client.interface import KafkaClient
+lazy from headworks.tabular.layout import CsvOptions
 
 
 @contextmanager
@@ -50,8 +61,6 @@ def _connected_for(cli: CliContext, name: str) -> Iterator[tuple[KafkaClient, To
 
 def _shared_name(name: str) -> str | None:
     """The topic in `shared:TOPIC`; None for other names."""
-    from headworks.model.stage.specs import shared_name
-
     try:
         return shared_name(name)
     except ValueError as error:
@@ -85,8 +94,6 @@ def topic() -> None:
 @click.pass_obj
 def ls(cli: CliContext, all_of_them: bool) -> None:
     """List topics."""
-    from headworks.cli.topics import tables
-
     with connected(cli.client()) as (cluster, topics_info):
         response = tables.list_topics(cluster, topics_info, all_of_them)
     cli.show(
@@ -103,8 +110,6 @@ def ls(cli: CliContext, all_of_them: bool) -> None:
 @click.pass_obj
 def describe(cli: CliContext, name: str) -> None:
     """Show a topic's partitions, settings and consumer groups."""
-    from headworks.cli.topics import tables
-
     with _connected_for(cli, name) as (cluster, topics_info, topic_name):
         response = tables.describe_topic(cluster, topics_info, topic_name)
     cli.show(response, tables.topic_view)
@@ -136,8 +141,6 @@ def tail(cli: CliContext, /, name: str, **options: Any) -> None:
     Records with an older schema version are printed as written. With --group or --converted, they are converted to the
     topic's current schema. A record that a stage of a deployed app has written is shown with its release.
     """
-    from headworks.cli.topics.records import RecordFilter, show_records
-
     with _connected_for(cli, name) as (cluster, topics_info, topic_name):
         show_records(cli, cluster, topic_name, RecordFilter(**options), topics_info=topics_info)
 
@@ -165,10 +168,6 @@ def produce(cli: CliContext, /, name: str, values: tuple[str, ...], **choice: An
     Each of VALUES becomes one record. Without VALUES, reads one record per line from stdin. With --csv, each row
     becomes a JSON object, and nothing is written unless the whole file is valid.
     """
-    from headworks.cli.topics.records import write_records
-    from headworks.operations.topics.csv_import import import_csv
-    from headworks.tabular.layout import CsvOptions
-
     options = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})
     if not choice["csv_file"] and options != CsvOptions():
         raise Refused("cannot use CSV options without --csv", hint="add `--csv FILE`")
@@ -203,8 +202,6 @@ def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: floa
 
     The estimate samples the throughput of GROUPS for a few seconds; `--over 0` skips it.
     """
-    from headworks.cli.topics import tables
-
     name = name and _own_name(cli, name)
     with connected(cli.client()) as (cluster, _):
         response = tables.lag_of_groups(cluster, groups, name, over_s)
@@ -221,8 +218,6 @@ def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: floa
 @click.pass_obj
 def limits(cli: CliContext) -> None:
     """Show usage of the embedded broker's limits and quotas."""
-    from headworks.cli.topics.limits import limits_response, limits_view
-
     with connected(cli.client()) as (_, topics_info):
         _require_local_broker(topics_info, "show the limits of the broker")
         cli.show(limits_response(cli.home, topics_info), limits_view)
@@ -254,8 +249,6 @@ def forget(cli: CliContext, group: str, name: str, yes: bool) -> None:
 
     Use this when a unit no longer reads the topic, so that its position stops holding back retention.
     """
-    from headworks.cli.topics.manage import forget_group
-
     name = _own_name(cli, name)
     with connected(cli.client()) as (cluster, _):
         cli.message(forget_group(cluster, group, name, confirmed=yes))
@@ -276,10 +269,6 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
 
     Stop the group's consumers first. Without --yes, this is a dry run.
     """
-    from headworks.cli.topics.manage import reset_group, reset_view
-    from headworks.operations.platform_zone import zone_of
-    from headworks.operations.topics.positions import parse_position
-
     name = _own_name(cli, name)
     with ExitStack() as stack:
         with as_platform():  # an operator may move offsets, but not start the broker
@@ -318,8 +307,6 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
 @click.pass_obj
 def redrive(cli: CliContext, /, name: str, **options: Any) -> None:
     """Send dead-letter records back to their source topic."""
-    from headworks.operations.topics.redrive import RedriveOptions, redrive_records
-
     name = _own_name(cli, name)
     with connected(cli.client()) as (cluster, _):
         cli.message(redrive_records(cluster, name, RedriveOptions(**options), cli.home))
@@ -336,8 +323,6 @@ def rm(cli: CliContext, name: str, yes: bool) -> None:
 
     A topic declared in the configuration can only be emptied.
     """
-    from headworks.cli.topics.manage import remove
-
     name = _own_name(cli, name)
     with connected(cli.client()) as (cluster, topics_info):
         cli.message(remove(cluster, topics_info, name, confirmed=yes))
@@ -354,8 +339,6 @@ def empty(cli: CliContext, name: str, yes: bool) -> None:
 
     Consumers continue with the next new record.
     """
-    from headworks.cli.topics.manage import empty_topic
-
     name = _own_name(cli, name)
     with connected(cli.client()) as (cluster, _):
         cli.message(empty_topic(cluster, name, confirmed=yes))
@@ -372,8 +355,6 @@ def repair(cli: CliContext, name: str, yes: bool) -> None:
 
     Check for a backup first: discarded records cannot be restored.
     """
-    from headworks.cli.topics.manage import repair_topic
-
     name = _own_name(cli, name)
     with connected(cli.client()) as (cluster, topics_info):
         _require_local_broker(topics_info, f"repair {name}")
@@ -392,8 +373,6 @@ def replicas(cli: CliContext, name: str, copies: int | None) -> None:
     For external Kafka clusters. COPIES is the number of replicas. It defaults to the declared value, or else to 3,
     limited by the number of brokers. Execute the plan with kafka-reassign-partitions.
     """
-    from headworks.cli.topics.replicas import print_plan
-
     name = _own_name(cli, name)
     with connected(cli.client()) as (cluster, topics_info):
         print_plan(cli, cluster, topics_info, name=name, copies=copies)
@@ -407,8 +386,6 @@ def replicas(cli: CliContext, name: str, copies: int | None) -> None:
 @click.pass_obj
 def export(cli: CliContext, name: str, directory: Path) -> None:
     """Export a topic to DIRECTORY in Kafka's log format."""
-    from headworks.operations.topics.export_import import write_files
-
     with _connected_for(cli, name) as (cluster, _, topic_name):
         write_files(cli.message, cluster, topic_name, directory)
 
@@ -425,8 +402,6 @@ def import_(cli: CliContext, directory: Path, name: str | None) -> None:
     Writes to the original topic, or to NAME, and creates it if necessary. The topic must not contain other records. To
     resume an interrupted import, run the command again.
     """
-    from headworks.operations.topics.export_import import read_files
-
     name = name and _own_name(cli, name)
     with connected(cli.client()) as (cluster, topics_info):
         read_files(cli.message, cluster, directory, topic=name, embedded=not topics_info["engine"].startswith("kafka"))
@@ -445,8 +420,6 @@ def migrate(cli: CliContext, service: str, force: bool, abort: bool) -> None:
     Run it on the node that stores the topics. They are unavailable during the copy, and services that use them restart
     afterwards. Offsets and positions are preserved. You can interrupt and repeat the command.
     """
-    from headworks.operations.topics.migration import abort_migration, migrate_topics
-
     if abort:
         abort_migration(cli.client(), cli.message)
         cli.message("the migration was aborted; the topics remain embedded")

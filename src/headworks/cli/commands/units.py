@@ -33,6 +33,9 @@ from headworks.names import EVERY, abbreviations, short, unit_of
 from headworks.operations.applied_files import note_states
 from headworks.operations.drift import warn_of_edits
 from headworks.roles import Role
+lazy from headworks.cli.commands.configuration import applied
+lazy from headworks.client.grant import as_platform
+lazy from headworks.host.output.files import was_unit
 
 START = """Start units.
 
@@ -249,10 +252,6 @@ unhold: Callable[..., Any] = _verb("unhold", UNHOLD, role="operator")
 
 def select(verb: str, client: Client, names: Sequence[str], choice: Selector) -> list[str]:
     """The names that `hw VERB` applies to with `--all`, `--label` or `--app`."""
-    from headworks.cli.commands.configuration import applied
-    from headworks.client.grant import as_platform
-    from headworks.host.output.files import was_unit
-
     with as_platform():  # only the instances that the caller may list are candidates
         spec = applied(client, everything=True)
     instances = client.fetch(Units, "GET", "/v1/units")["units"]

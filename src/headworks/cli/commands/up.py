@@ -15,9 +15,11 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
+lazy import getpass
 
 import click
+lazy import msgspec
 
 from headworks.cli.commands.configuration import (
     choose_home,
@@ -59,10 +61,18 @@ from headworks.operations.platform_start import (
     warn_if_outside_service,
 )
 from headworks.operations.services.downloads import reinstall_programs
-
-if TYPE_CHECKING:
-    from headworks.config import Loaded, Plan
-    from headworks.model.specs import PlatformSpec
+lazy from headworks.cli.commands.top import stay
+lazy from headworks.cli.console_link import console_offer
+lazy from headworks.cli.exit_with import ExitWith, check_names, run_until_end, stopped_on_failure
+lazy from headworks.cli.foreground import output_on_failure, run_in_foreground
+lazy from headworks.cli.init_process import continue_in_child
+lazy from headworks.config import Loaded, Plan, plan
+lazy from headworks.config.differences.adopted_topics import with_adoption_risks
+lazy from headworks.config.known_secrets import redactor_for_plan
+lazy from headworks.model.specs import PlatformSpec
+lazy from headworks.nodes import topic_location
+lazy from headworks.operations.supported_settings import check_supported
+lazy from headworks.system.processes.actual_topics import LOOKUP_ERRORS, topics_in_files
 
 STOPPED_MAX = 5  # stopped units listed by name
 CLUSTER_TIMEOUT_S = 3.0  # how long `hw up -d` waits to learn whether a Kafka cluster is reachable
@@ -113,8 +123,6 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     is_init = os.getpid() == 1 and not (detach or wait)
     is_foreground = not is_tied and (options["foreground"] or is_init)
     if is_init:
-        from headworks.cli.init_process import continue_in_child
-
         continue_in_child()
     if not cli.is_person and not (detach or wait):
         hint = "use `hw up -d --json` to return immediately, or `hw up --wait --json` to wait for readiness"
@@ -130,17 +138,12 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     if (is_tied or is_foreground) and was_running:
         raise _already_running(client.home, is_tied=is_tied)
     if is_foreground:
-        from headworks.cli.exit_with import stopped_on_failure
-        from headworks.cli.foreground import output_on_failure, run_in_foreground
-
         with output_on_failure(cli, started_at), stopped_on_failure(cli):
             _start(cli, client, loaded, early, _Start(was_running, options["again"]))
         with stopped_on_failure(cli):
             run_in_foreground(cli, client, started_at)
         return
     if is_tied:
-        from headworks.cli.exit_with import ExitWith, check_names, run_until_end, stopped_on_failure
-
         with rollback_on_failure(client.home, early):
             check_names(options["exit_with"], loaded.spec if loaded else None, Path(client.home))
         with stopped_on_failure(cli):
@@ -156,8 +159,6 @@ def _offer_console(cli: CliContext, client: Client, loaded: Loaded | None) -> st
     """Print and return the way to a platform's dashboards, if it has any."""
     if loaded is None or not loaded.spec.dashboards or cli.working_copy is not None:
         return ""
-    from headworks.cli.console_link import console_offer
-
     cli.message(offer := console_offer(client, loaded.spec))
     return offer
 
@@ -212,10 +213,6 @@ def warn_of_topic_risks(cli: CliContext, spec: PlatformSpec) -> None:
     """Mark the settings that delete records of embedded topics. A stopped platform applies them without a plan."""
     if not spec.topics or applied_from(cli.home).digest == spec.digest:
         return
-    from headworks.config.differences.adopted_topics import with_adoption_risks
-    from headworks.nodes import topic_location
-    from headworks.system.processes.actual_topics import LOOKUP_ERRORS, topics_in_files
-
     with suppress(*LOOKUP_ERRORS):  # the platform reports unreadable files
         if topic_location.read(cli.home).engine(spec.engines.get("streams") or "embedded").startswith("embedded"):
             risks = with_adoption_risks((), topics_in_files(cli.home, set(spec.topics)), spec.topics)
@@ -243,8 +240,6 @@ def _after_apply(
         _warn_of_kafka_outage(cli, client, client.platform())
         _show_result(cli)
     elif not detach:
-        from headworks.cli.commands.top import stay
-
         stay(cli, client, notice)
     else:
         units = client.units()
@@ -340,12 +335,6 @@ def _print_former_homes(cli: CliContext, loaded: Loaded) -> None:
 
 def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = False) -> Plan:
     """Apply a configuration if it has changed, and print the changes. One that was rolled back requires `again`."""
-    import msgspec
-
-    from headworks.config import plan
-    from headworks.config.known_secrets import redactor_for_plan
-    from headworks.operations.supported_settings import check_supported
-
     print_warnings(cli, loaded)
     response = client.config()
     old = spec_in(response)
@@ -370,9 +359,7 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
 
 
 def _user_name() -> str:
-    import getpass
-
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return ""

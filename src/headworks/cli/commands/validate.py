@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
+lazy import msgspec
 
 from headworks.cli.commands.configuration import files, layers, print_warnings, read
 from headworks.cli.context import CliContext, terminal_width
@@ -17,10 +17,13 @@ from headworks.client import Answer
 from headworks.config.reading.locate import file_in
 from headworks.errors import NotFound, Unavailable
 from headworks.foundation.sizes import pluralize
-
-if TYPE_CHECKING:
-    from headworks.config import Loaded
-    from headworks.config.deployed_app import PlatformContext
+lazy from headworks.config import Checks, ConfigError, Loaded, load
+lazy from headworks.config.deployed_app import APP_FILES, PlatformContext
+lazy from headworks.model.digests import config_digest
+lazy from headworks.model.specs import PlatformSpec
+lazy from headworks.operations.releases.deployment import platform_context
+lazy from headworks.operations.releases.preparation import load_shown
+lazy from headworks.operations.working_copy import offline_context
 
 
 @declare(role="admin", recorded=None, sent_paths=("path", "more"))
@@ -47,8 +50,6 @@ def validate(
 
     Also reports deprecated spellings, which do not affect the exit status.
     """
-    from headworks.config import Checks, ConfigError, load
-
     app = None if path is None or more else app_directory(path)
     offline = offline or bool(platform_files)
     if offline and path is None and not more:
@@ -86,8 +87,6 @@ def validate(
 
 def app_directory(path: str) -> str | None:
     """The directory of a deployable app, or None if the path refers to a platform."""
-    from headworks.config.deployed_app import APP_FILES
-
     directory, name = os.path.split(path)
     if name in APP_FILES and os.path.isfile(path):
         return directory or "."
@@ -96,32 +95,20 @@ def app_directory(path: str) -> str | None:
 
 
 def _running_context(cli: CliContext, directory: str) -> PlatformContext:
-    from headworks.config.deployed_app import PlatformContext
-    from headworks.model.specs import PlatformSpec
-    from headworks.operations.releases.deployment import platform_context
-
     try:
         return platform_context(cli.client())
-    except (NotFound, Unavailable):
+    except NotFound, Unavailable:
         cli.message("no platform is running, so the units and topics of other apps are unknown", "yellow")
         return PlatformContext(PlatformSpec("platform", {}), os.path.abspath(directory))
 
 
 def _read_offline_app(directory: str, platform_files: tuple[str, ...]) -> Loaded:
-    from headworks.operations.working_copy import offline_context
-
     with offline_context(Path(directory), platform_files) as context:
         return _read_app(directory, context)
 
 
 def _read_app(directory: str, context: PlatformContext) -> Loaded:
     """Load an app as `hw deploy` would."""
-    import msgspec
-
-    from headworks.config import Checks, Loaded
-    from headworks.model.digests import config_digest
-    from headworks.operations.releases.preparation import load_shown
-
     checks = Checks(environment=dict(os.environ), home=None if context.is_offline else context.home)
     app = load_shown(Path(directory).resolve(), directory, context, checks)
     spec = msgspec.structs.replace(app.spec, digest=config_digest(app.spec))

@@ -18,6 +18,8 @@ from headworks.host import systemd
 from headworks.host.volumes.allocations import DEFAULT_ROOT
 from headworks.model.supervision.volumes import VolumeSpec
 from headworks.names import DEFAULT_APP, on_node, short
+lazy from headworks.operations.machine.systemd_service import unit_name
+lazy from headworks.operations.volumes import VolumeChanges
 
 _PAST_TENSE = {"create": "created", "grow": "grew", "attach": "attached", "keep": "kept"}
 
@@ -85,9 +87,6 @@ def apply(
     Without arguments, this applies the sizes that the units on this node declare. Use arguments to allocate an app's
     volumes before its first deployment. If any volume cannot be allocated, none is created.
     """
-    from headworks.operations.machine.systemd_service import unit_name
-    from headworks.operations.volumes import VolumeChanges
-
     if block and not requests:
         raise click.UsageError("--block requires NAME=SIZE arguments.")
     specs = [_parse_request(request, block) for request in requests]
@@ -135,8 +134,6 @@ def rm(cli: CliContext, name: str, yes: bool, directory: Path) -> None:
 
     First remove the volume from the configuration, and apply or deploy it. Deleting a sized volume requires root.
     """
-    from headworks.operations.volumes import VolumeChanges
-
     cli.stays_root = True
     changes = VolumeChanges(cli.home, directory)
     changes.remove(_full_name(name), lambda text: cli.message(text, "yellow"), confirmed=yes)

@@ -10,9 +10,12 @@ import socket
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any
+lazy import termios
 
 from headworks.cli.remote.protocol import CHUNK_BYTES, MESSAGE_BYTES_MAX, UPLOAD_BYTES_MAX
 from headworks.errors import Refused, Unavailable, from_dict
+lazy from headworks.client.change_origin import REVISION_VARIABLE, note_revision
+lazy from headworks.host.releases.sources import NOT_SOURCE, copy_source
 
 TUNNEL_FILE = "tunnel"  # in the scratch directory: the only address that the client may connect to
 
@@ -35,7 +38,7 @@ class RemoteCaller:
             try:
                 reply = dict(json.loads(stream.readline(MESSAGE_BYTES_MAX)))
                 remaining = int(reply.get("size", 0))
-            except (ValueError, TypeError):
+            except ValueError, TypeError:
                 raise Refused("cannot parse the client's reply") from None
             if "error" in reply:
                 raise from_dict(reply["error"])
@@ -58,9 +61,6 @@ class RemoteCaller:
 
     def fetch_tree(self, kind: str, paths: list[str | None], target: Path) -> dict[str, Any]:
         """Unpack a directory of the client, with the checks of a deployed archive."""
-        from headworks.client.change_origin import REVISION_VARIABLE, note_revision
-        from headworks.host.releases.sources import NOT_SOURCE, copy_source
-
         archive = self.scratch / "files" / "the working copy"
         with archive.open("xb") as file:
             reply = self.ask(kind, file, paths=paths, excluded=sorted(NOT_SOURCE))
@@ -76,8 +76,6 @@ class RemoteCaller:
     def forward_stdin(self) -> None:
         """The client's terminal becomes raw, so this one has to translate newlines."""
         if os.isatty(0) and os.isatty(1):
-            import termios
-
             mode = termios.tcgetattr(1)
             mode[1] |= termios.OPOST
             termios.tcsetattr(1, termios.TCSANOW, mode)

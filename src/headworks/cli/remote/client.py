@@ -10,7 +10,8 @@ import time
 from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import count
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, Any
+lazy import socket
 
 from headworks.cli.remote import protocol
 from headworks.cli.remote.address import SERVE_OPTION, SshAddress, parse_address
@@ -20,9 +21,8 @@ from headworks.errors import Denied, Error, Refused, Unavailable
 from headworks.exit_codes import Exit
 from headworks.native import terminals
 from headworks.native.paths import split_command
-
-if TYPE_CHECKING:
-    import socket
+lazy from headworks.cli.remote.backup_download import download_backup, file_position
+lazy from headworks.cli.remote.checkout import LocalFiles
 
 PROGRAM = 'env PATH="$PATH:$HOME/.local/bin:/usr/local/bin" hw'  # a non-interactive shell reads no profile
 SSH_OPTIONS = ("-T", "-oServerAliveInterval=15", "-oRemoteCommand=none", "-oClearAllForwardings=yes")
@@ -35,11 +35,8 @@ def run_remotely(address: str, arguments: list[str]) -> int:
     """Run a command on the server and return its exit status."""
     try:
         run = partial(_run, parse_address(address))
-        if arguments[0] == "backup":
-            from headworks.cli.remote.backup_download import download_backup, file_position
-
-            if position := file_position(arguments):
-                return download_backup(arguments, position, run)
+        if arguments[0] == "backup" and (position := file_position(arguments)):
+            return download_backup(arguments, position, run)
         return run(arguments)
     except KeyboardInterrupt:
         return Exit.INTERRUPTED
@@ -177,8 +174,6 @@ class _ClientSession:
             elif request["kind"] == "listen" and self._arguments[0] == "console":
                 channel.write(b'{"port": %d}\n' % self._listen())
             else:
-                from headworks.cli.remote.checkout import LocalFiles
-
                 checkout = checkout or LocalFiles(self._arguments)
                 with suppress(BrokenPipeError):
                     checkout.respond(request, channel.write)
@@ -197,8 +192,6 @@ class _ClientSession:
                 time.sleep(0.01)
 
     def _listen(self) -> int:
-        import socket
-
         listener = socket.create_server(("127.0.0.1", 0))
         in_thread(self._accept, listener)
         return int(listener.getsockname()[1])

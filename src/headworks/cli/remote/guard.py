@@ -31,6 +31,10 @@ from headworks.model.limits import NAME
 from headworks.native.accounts import effective_uid
 from headworks.native.files import open_descriptor, set_owner
 from headworks.roles import check_topic, name_in_app, outside_app
+lazy from headworks.cli.remote.console_tunnel import open_console
+lazy from headworks.cli.remote.deployment import received_app
+lazy from headworks.cli.remote.working_copy import receive_config
+lazy from headworks.client.changes import record_change
 
 ON_SERVER = "log in to the server and run the command there"
 
@@ -101,8 +105,6 @@ def _remote_hints() -> Iterator[None]:
 
 def _record_refusal(home: Path, caller: RemoteCaller, name: str, values: dict[str, Any], error: Error) -> None:
     """Record a change that never reaches the API."""
-    from headworks.client.changes import record_change
-
     subjects = [word.partition("=")[0] for word in subjects_of(values)]  # a user may type `secret set NAME=VALUE`
     record_change(home, name, subjects, outcome="refused", error=error.message, by=caller.name, app=caller.app)
 
@@ -178,12 +180,8 @@ def _prepared(
 ) -> AbstractContextManager[object]:
     """Replace the client's paths with those of their copies. Returns the context in which the command runs."""
     if name == "deploy":
-        from headworks.cli.remote.deployment import received_app
-
         return received_app(cli, caller, values)
     if name in ("plan", "apply", "up", "validate"):
-        from headworks.cli.remote.working_copy import receive_config
-
         receive_config(cli, caller, name, values)
     else:
         for parameter in filter(_is_path, command.params):
@@ -206,6 +204,4 @@ def _remote_variant(
 ) -> Callable[..., Any]:
     if name != "console":
         return callback
-    from headworks.cli.remote.console_tunnel import open_console
-
     return partial(open_console, cli, caller)

@@ -11,6 +11,7 @@ from pathlib import Path
 from headworks.model.specs import UnitSpec
 from headworks.operations.backup.selection import TOPS
 from headworks.store.sqlite.live_copy import HEADER, SIDECARS
+lazy from headworks.connector_api.registry import local_path
 
 
 class LiveData:
@@ -37,8 +38,6 @@ class LiveData:
 
 def stage_paths(unit: UnitSpec) -> Iterator[str]:
     """The databases and archives that a stage reads or writes, relative to its directory. Lookups are not data."""
-    from headworks.connector_api.registry import local_path
-
     for address in (unit.stage.source, *unit.stage.targets) if unit.stage else ():
         expanded = re.sub(r"\$\{([^}]*)\}", lambda reference: unit.vars.get(reference[1], reference[0]), address)
         if path := local_path(expanded):

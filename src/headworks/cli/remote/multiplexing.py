@@ -10,9 +10,11 @@ import os
 import re
 import subprocess
 from contextlib import suppress
+lazy from hashlib import blake2b
 
 from headworks.cli.remote.address import client_path
 from headworks.native.terminals import HAS_SSH_MULTIPLEXING
+lazy from headworks.native.accounts import account_of, effective_uid
 
 SOCKET_PATH_MAX = 86  # `ssh` appends 17 characters, and macOS allows 103
 IDLE_S = 60
@@ -33,7 +35,7 @@ def sharing_options(ssh: list[str], destination: str) -> list[str]:
         return []
     try:
         path = client_path(_login_digest(ssh, destination))
-    except (UnknownKeys, OSError, KeyError, subprocess.TimeoutExpired):  # KeyError: the user has no account
+    except UnknownKeys, OSError, KeyError, subprocess.TimeoutExpired:  # KeyError: the user has no account
         return list(NO_SHARING)
     with suppress(OSError):
         os.makedirs(client_path(), mode=0o700, exist_ok=True)
@@ -44,8 +46,6 @@ def sharing_options(ssh: list[str], destination: str) -> list[str]:
 
 
 def _login_digest(ssh: list[str], destination: str) -> str:
-    from hashlib import blake2b
-
     lines = _output([*ssh, "-G", destination]).splitlines()
     pairs = [(name, value) for name, _, value in (line.partition(" ") for line in lines)]
     settings = dict(pairs)
@@ -59,8 +59,6 @@ def _login_digest(ssh: list[str], destination: str) -> str:
 
 def _expand_path(path: str, settings: dict[str, str]) -> str:
     """Expand a path as `ssh` does, which takes the home directory from the account and ignores `$HOME`."""
-    from headworks.native.accounts import account_of, effective_uid
-
     account = account_of(effective_uid())
     tokens = {token: settings[name] for token, name in TOKEN_SETTINGS.items() if name in settings}
     tokens |= {"%%": "%", "%u": account.pw_name, "%d": account.pw_dir}

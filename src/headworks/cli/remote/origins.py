@@ -59,7 +59,7 @@ def read_origins(home: Path, app: str) -> dict[str, UploadOrigin]:
     try:
         data = (home / Layout.REMOTE_CHANGES / f"{app}.json").read_bytes()
         return msgspec.json.decode(data, type=dict[str, UploadOrigin])
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return {}
 
 

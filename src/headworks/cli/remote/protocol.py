@@ -12,10 +12,8 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import IO, TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    import socket
+from typing import IO, Any
+lazy import socket
 
 GREETING = b"headworks-remote "
 VERSION = 1
@@ -141,8 +139,6 @@ class FrameLink:
 
 def splice(channel: FrameChannel, connection: socket.socket) -> None:
     """Connect a channel to a socket until both directions have ended."""
-    import socket
-
     with connection:
         sender = in_thread(channel.fill, connection.recv)
         channel.drain(connection.sendall)

@@ -162,7 +162,7 @@ class CommandRelay:
         try:
             host, port = json.loads((self._scratch / TUNNEL_FILE).read_bytes())
             connection = socket.create_connection((host, port), CONNECT_S)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._link.send(protocol.END, channel.number)
             self._link.send(protocol.STOP, channel.number)
             del self._link.channels[channel.number]

@@ -27,6 +27,8 @@ from headworks.cli.remote.relay import CommandRelay
 from headworks.client import find_home, grant
 from headworks.errors import Denied, Error, Refused
 from headworks.exit_codes import Exit
+lazy from headworks.cli.remote.git_access import serve_git
+lazy from headworks.cli.remote.restricted import RestrictedContext
 
 _HELLO = {"arguments": list, "home": str, "terminals": list, "size": list, "merged": bool, "variables": dict}
 
@@ -46,8 +48,6 @@ def serve_grant(home: Path, credential: str) -> NoReturn:
         identity = grant.identify(home, credential)
         if requested.endswith(f" {SERVE_OPTION}"):
             _serve(home, credential, identity)
-        from headworks.cli.remote.git_access import serve_git
-
         sys.exit(serve_git(home, credential, identity, requested))
     except Error as error:
         sys.exit(report(error))
@@ -120,8 +120,6 @@ def _context_of(caller: RemoteCaller) -> CliContext:
         administrator = CliContext()
         administrator.is_remote = True
         return administrator
-    from headworks.cli.remote.restricted import RestrictedContext
-
     assert caller.home is not None
     cli = RestrictedContext(caller.home, caller.app)
     cli.redact_streams()

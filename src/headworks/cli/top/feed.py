@@ -15,7 +15,8 @@ from collections.abc import Callable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 from headworks.cli.top import actions
 from headworks.cli.top.changes import News, StateUpdate, SystemUnavailable, UnitsChanged, start_thread
@@ -26,9 +27,8 @@ from headworks.client.responses import Pauses, Problems, Request, TargetResult, 
 from headworks.client.waiting import retry_unavailable, trouble_of
 from headworks.errors import NODE_UNAVAILABLE, Error
 from headworks.names import short_names
-
-if TYPE_CHECKING:
-    import asyncio
+lazy from headworks.cli.commands.units import sentences
+lazy from headworks.client.live import follow
 
 REMOTE_POLL_S = 2.0  # polling interval for other nodes, which do not push changes
 HEALTH_POLL_S = 2.2  # shows a fault within five seconds, even if it takes two to measure
@@ -120,13 +120,9 @@ class Feed:
     # --- changes of units
 
     def _follow(self) -> None:
-        import asyncio  # slow to import, and the first picture needs only `client.units()`
-
         asyncio.run(self._follow_changes())
 
     async def _follow_changes(self) -> None:
-        import asyncio
-
         task = asyncio.current_task()
         assert task is not None
         self._following = asyncio.get_running_loop(), task
@@ -151,8 +147,6 @@ class Feed:
         return RETRY_INTERVAL_S if self._refused < REFUSED_MAX else OVERLOAD_RETRY_S
 
     async def _receive_changes(self) -> None:
-        from headworks.client.live import follow
-
         is_first = True
         async with aclosing(follow(self._client.home, subscribe=["units", "events"])) as messages:
             async for message in messages:
@@ -276,8 +270,6 @@ def result_of(request: Request, title: str, results: list[TargetResult]) -> Noti
             reasons = "; ".join(short_names(result["text"]) for result in failed)
             text = f"{title}: {len(results) - len(failed)} done, {len(failed)} failed: {reasons}"
     else:
-        from headworks.cli.commands.units import sentences
-
         text = "; ".join(map(short_names, sentences(request)))
     if request["status"] == "failed":
         return Notice(request["id"], text, "red")

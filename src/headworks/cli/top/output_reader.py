@@ -10,7 +10,7 @@ import os
 import re
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from headworks.cli.node_logs import follower_of
 from headworks.cli.top.changes import NEW, OLDER, OLDEST, News, OutputRead, start_thread
@@ -21,11 +21,11 @@ from headworks.client.responses import LogPart
 from headworks.errors import Error
 from headworks.foundation.control_characters import last_state, one_line, strip_controls
 from headworks.native import polling
-
-if TYPE_CHECKING:
-    from headworks.client.node_output import AllFollower
-    from headworks.host.output.follower import Follower
-    from headworks.host.output.lines import Line
+lazy from headworks.client.node_output import AllFollower
+lazy from headworks.host.output.follower import Follower
+lazy from headworks.host.output.lines import Line, join_parts
+lazy from headworks.host.output.pages import PART_BYTES_MAX
+lazy from headworks.host.output.reader import LogQuery, ReadBudget
 
 PART = 300  # lines per page
 TEXT_MAX = 4000  # characters per line
@@ -70,9 +70,6 @@ class OutputReader:
         self._waker.wake()
 
     def _run(self) -> None:
-        from headworks.host.output.pages import PART_BYTES_MAX  # these are slow to import
-        from headworks.host.output.reader import LogQuery, ReadBudget
-
         while not self._is_closed:
             selection = self._wanted
             self._parts.clear()
@@ -97,8 +94,6 @@ class OutputReader:
             self._inbox.put(OutputRead(selection.turn, display_lines(follower.past(), is_of_one=False)))
 
     def _follow(self, selection: WantedOutput, follower: Follower | AllFollower) -> None:
-        from headworks.host.output.lines import join_parts
-
         while self._wanted is selection and not self._is_closed:
             lines: list[Line] = []
             started_at = time.monotonic()

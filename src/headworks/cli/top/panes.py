@@ -17,6 +17,7 @@ from headworks.client.responses import EventShape, HealthReport, Why
 from headworks.foundation.control_characters import plain
 from headworks.names import instance_of, short, short_names
 from headworks.operations.times import clock
+lazy from headworks.cli.commands import health, why
 
 NAME_MAX = 14
 TIMES_FROM = 60  # minimum width for showing timestamps
@@ -84,8 +85,6 @@ def _headline(scene: Scene, display: Display) -> str:
 def text_lines(scene: Scene, display: Display) -> list[str]:
     """The contents of the lower pane when it does not show output."""
     platform, choice = scene.platform, scene.choice
-    from headworks.cli.commands import health, why  # slow to import
-
     narrow = Display(display.now, max(20, scene.columns - 2), display.colour)
     if choice.has_help:
         return HELP.splitlines()

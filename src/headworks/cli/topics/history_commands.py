@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import IO, TYPE_CHECKING, Any, NamedTuple
+from typing import IO, Any, NamedTuple
 
 import click
 
@@ -20,11 +20,23 @@ from headworks.client import Answer
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
 from headworks.operations.platform_zone import PlatformZone, zone_of
-
-if TYPE_CHECKING:  # these need an extra
-    from headworks.history.changes.edits import Edit
-    from headworks.history.files.journal import Journal
-    from headworks.operations.listener import ThrottledProgress
+lazy from headworks.cli.query_extra import require_query_extra
+lazy from headworks.cli.topics.history_views import change_view, overview_view
+lazy from headworks.historian.loads.names import read_names
+lazy from headworks.historian.loads.overview import history_overview
+lazy from headworks.historian.loads.readings import Exports
+lazy from headworks.historian.loads.running import change_history
+lazy from headworks.historian.loads.shapes import ExportOptions
+lazy from headworks.history.changes import edits
+lazy from headworks.history.changes.editor import ChangeOrder
+lazy from headworks.history.changes.edits import Edit
+lazy from headworks.history.changes.load import Load
+lazy from headworks.history.changes.undo import Undo
+lazy from headworks.history.changes.workspace import SQL_TIME
+lazy from headworks.history.files.journal import Journal
+lazy from headworks.operations.listener import ThrottledProgress
+lazy from headworks.roles import check_topic
+lazy from headworks.tabular.layout import CsvOptions
 
 INTERVAL_S_MAX = 366 * 86_400
 _ASSIGNMENT = re.compile(r'\s*(?:"((?:[^"]|"")+)"\s*|([^=]+))=(.*\S)\s*', re.DOTALL)
@@ -44,15 +56,9 @@ class _Change(NamedTuple):
 @click.pass_obj
 def history(cli: CliContext, name: str) -> None:
     """Show a topic's history: its extent, gaps and changes."""
-    from headworks.cli.query_extra import require_query_extra
-    from headworks.cli.topics.history_views import overview_view
-    from headworks.roles import check_topic
-
     if cli.is_restricted:
         check_topic(name)
     require_query_extra(cli, "show the history")
-    from headworks.historian.loads.overview import history_overview
-
     cli.show(history_overview(cli.client(), name), partial(overview_view, zone=history_zone(cli).rules))
 
 
@@ -87,12 +93,8 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
       hw topic correct readings --key press-1 --from 2026-03-02 --set 'kwh = kwh / 10'
       hw topic correct readings --key old --from earliest --set "key = 'new'"
     """
-    from headworks.cli.query_extra import require_query_extra
-
     _check_usage(choice)
     require_query_extra(cli, "correct the history")
-    from headworks.operations.listener import ThrottledProgress
-
     period = period_of(history_zone(cli), choice["start"], choice["end"])
     choice["names"] = choice["names"] and _new_keys(choice["names"])
     run_change(cli, name, _Change(partial(_edit, choice, period)), choice, ThrottledProgress(cli.message))
@@ -144,19 +146,10 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
       hw topic load readings 2025.csv --key-column meter --field time=Date
       hw topic load readings tags.csv --signal-column Tag --signals '{key}.{field}'
     """
-    from headworks.cli.query_extra import require_query_extra
-
     interval_ms = _interval_ms(choice["interval"])
     if choice["stamped"] == "end" and not interval_ms:
         raise click.UsageError("--stamped end needs the length of the interval, such as --interval 15m")
     require_query_extra(cli, "load the files")
-    from headworks.historian.loads.names import read_names
-    from headworks.historian.loads.readings import Exports
-    from headworks.historian.loads.shapes import ExportOptions
-    from headworks.history.changes.load import Load
-    from headworks.operations.listener import ThrottledProgress
-    from headworks.tabular.layout import CsvOptions
-
     zone, progress = history_zone(cli), ThrottledProgress(cli.message)
     choice["csv"] = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})
     choice["period"] = period_of(zone, choice["start"], choice["end"])
@@ -216,8 +209,6 @@ def _check_usage(choice: Mapping[str, Any]) -> None:
 
 
 def _new_keys(file: IO[bytes]) -> dict[str, str]:
-    from headworks.historian.loads.names import read_names
-
     names = read_names(file)
     if any(name.field for name in names.values()):
         raise Refused(f"cannot use {file.name}: a correction renames only keys", hint="remove the column `field`")
@@ -225,9 +216,6 @@ def _new_keys(file: IO[bytes]) -> dict[str, str]:
 
 
 def _edit(choice: Mapping[str, Any], period: range, journal: Journal) -> Edit:
-    from headworks.history.changes import edits
-    from headworks.history.changes.undo import Undo
-
     selection = edits.RowSelection(period, choice["keys"], choice["where"] or "")
     if choice["undo"]:
         return Undo(journal, choice["undo"])
@@ -260,7 +248,6 @@ def history_zone(cli: CliContext) -> PlatformZone:
 
 def period_of(zone: PlatformZone, start: str | None, end: str | None) -> range:
     """The range of `--from` and `--until`, in milliseconds."""
-    from headworks.history.changes.workspace import SQL_TIME
 
     def time_ms(text: str) -> int:
         return min(max(round(zone.instant(text, now, lambda _: None) * 1000), SQL_TIME.start), SQL_TIME.stop)
@@ -280,10 +267,6 @@ def run_change(
     progress: ThrottledProgress,
 ) -> None:
     """Preview or commit a change, and print its effect. `choice` has the parameters `note` and `yes`."""
-    from headworks.cli.topics.history_views import change_view
-    from headworks.historian.loads.running import change_history
-    from headworks.history.changes.editor import ChangeOrder
-
     order = ChangeOrder(note=choice["note"], description=_given_options(), is_confirmed=choice["yes"])
     view = partial(change_view, zone=history_zone(cli).rules)
     response = change_history(cli.client(), name, change.edit_for, order, progress) | change.details()

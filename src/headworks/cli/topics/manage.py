@@ -40,7 +40,7 @@ def reset_group(
             client.at_once().call(
                 "POST", f"/v1/groups/{quote(group, safe='', errors=ANY_BYTES)}/offsets", body, timeout_s=MOVE_S_MAX
             )
-        except (Unavailable, NotFound):  # it is unavailable, or the group's name is not valid in a URL path
+        except Unavailable, NotFound:  # it is unavailable, or the group's name is not valid in a URL path
             group_offsets.check_no_members(cluster, group)
             cluster.commit_offsets(group, new)
     rows = [{"partition": partition[1], "from": old.get(partition), "to": to} for partition, to in sorted(new.items())]

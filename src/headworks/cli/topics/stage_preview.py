@@ -46,6 +46,7 @@ from headworks.stage.transforms.field_proposal import proposal
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
+lazy from headworks.cli.commands.configuration import choose_home
 
 REASONS_MAX = 3
 
@@ -124,7 +125,7 @@ def _configurations(cli: CliContext, name: str, options: PreviewOptions) -> tupl
     """The applied configuration, and the one to run. While the platform is down, the files stand for both."""
     try:
         applied = WorkingCopy(applied_spec(cli.client()))
-    except (find_home.SelectionError, Unavailable):
+    except find_home.SelectionError, Unavailable:
         compares_files = options.compare and options.sql is None
         if compares_files or (copy := _without_platform(cli, options.file)) is None:
             raise
@@ -141,8 +142,6 @@ def _configurations(cli: CliContext, name: str, options: PreviewOptions) -> tupl
 def _without_platform(cli: CliContext, file: str | None) -> WorkingCopy | None:
     """Load `file`, the files that were last applied, or the nearest one. None if the platform is running."""
     if file:
-        from headworks.cli.commands.configuration import choose_home
-
         choose_home(cli, [file], move=False)
     if find_home.is_running(cli.home):
         return None

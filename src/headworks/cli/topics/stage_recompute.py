@@ -18,6 +18,9 @@ from headworks.foundation.sizes import pluralize
 from headworks.model.stage.commands import RecomputeRange
 from headworks.operations.platform_zone import PlatformZone, zone_of
 from headworks.operations.times import clock
+lazy from headworks.connector_api.registry import shown_address
+lazy from headworks.operations.recompute import procedure
+lazy from headworks.operations.topics import stage_commands
 
 
 @declare(role="admin", recorded="by_command")
@@ -51,10 +54,6 @@ def recompute(
     Runs a time range through the applied stage and all stages after it, and replaces that range in their tables and
     archives. The live stages keep running. Topics stay unchanged, and no alarm or message is sent again.
     """
-    from headworks.connector_api.registry import shown_address
-    from headworks.operations.recompute import procedure
-    from headworks.operations.topics import stage_commands
-
     if (resume or abort) and (name or start or end or targets or archive or resume == abort):
         raise click.UsageError("use either --resume or --abort, without a stage or a range")
     zone = zone_of(cli.client())

@@ -17,6 +17,7 @@ from headworks.client import Answer
 from headworks.foundation.sizes import pluralize
 from headworks.model.stage.commands import RepairRelease
 from headworks.operations.platform_zone import zone_of
+lazy from headworks.operations.topics import stage_commands
 
 
 @declare(role="admin", recorded="by_command")
@@ -34,8 +35,6 @@ def repair(cli: CliContext, name: str, release: int, *, yes: bool) -> None:
     Processes the records that an incident names again. Tables and archives after the stage get that range replaced, as
     with `hw stage recompute --force`. Other targets get its results again. In a cluster, any server can run this.
     """
-    from headworks.operations.topics import stage_commands
-
     response = stage_commands.run(cli.client(), RepairRelease(name, release, yes), cli.message)
     cli.show(response, partial(_view, zone=zone_of(cli.client()).in_effect))
     cli.message(

@@ -17,6 +17,7 @@ from headworks.streams.client import group_offsets
 from headworks.streams.client.interface import COUNT, END, START, KafkaClient, TopicPartition
 from headworks.streams.client.replicas import copies_of
 from headworks.streams.client.topic_lookup import partitions_of, reported_damage
+lazy from headworks.streams.broker.journal_topics import is_reserved
 
 LONG_BATCH_S = 60.0  # a target that buffers for longer always has a lag
 
@@ -102,8 +103,6 @@ def list_topics(cluster: KafkaClient, topics_info: Topics, all_of_them: bool) ->
 
 def list_view(response: Answer, display: Display, all_of_them: bool = True) -> list[str]:
     """Render the topic table. The platform's journal topics appear only on request, or if they have a fault."""
-    from headworks.streams.broker.journal_topics import is_reserved
-
     if not response["topics"]:
         return [f"no topics yet; Kafka clients connect to {response['bootstrap']}"]
     rows = [

@@ -27,6 +27,8 @@ from headworks.model.specs import PlatformSpec, TopicSpec
 from headworks.model.stage.specs import is_topic
 from headworks.names import short
 from headworks.signals.labels import topic_labels
+lazy from headworks.records.sql.latest import LatestCalls
+lazy from headworks.records.sql.statements import query_problem
 
 SILENT_S_MIN = 1.0
 MESSAGE_CHARS_MAX = 200
@@ -123,9 +125,6 @@ def _problems(rule: AlertRule) -> Iterator[tuple[str, str, str]]:
 
 
 def _expression_problems(rule: AlertRule) -> Iterator[tuple[str, str, str]]:
-    from headworks.records.sql.latest import LatestCalls
-    from headworks.records.sql.statements import query_problem
-
     latest = LatestCalls()
     for key, written in (("when", rule.when), ("until", rule.until), ("by", rule.by)):
         expression = written if key == "by" else latest.replaced(written, lambda _: "null")

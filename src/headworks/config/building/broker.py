@@ -18,6 +18,7 @@ from headworks.config.building.private_files import secret_reference
 from headworks.config.schema.broker import Broker, BrokerUser, ListenerTls
 from headworks.errors import Refused
 from headworks.model.specs import BrokerSpec, BrokerUserSpec
+lazy from headworks.streams.certificate import valid_until  # it loads OpenSSL, which few platforms need here
 
 USERS_MAX = 1000
 RATE_BYTES_MIN = 1000
@@ -105,8 +106,6 @@ def listener_tls(declared: Declared, section: str, tls: ListenerTls | None, chec
 
 
 def _check_certificate(declared: Declared, section: str, certificate: str, key: str) -> None:
-    from headworks.streams.certificate import valid_until  # it loads OpenSSL, which few platforms need here
-
     path = (section, "tls", "certificate")
     try:
         days = (valid_until(certificate, key) - time.time()) / (24 * 3600)

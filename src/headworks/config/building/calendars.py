@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from operator import and_, or_
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from headworks.config.building.declared import Declared, NamedCalendars
 from headworks.config.reading.regular_files import decode_text, read_regular_file
@@ -27,10 +27,8 @@ from headworks.schedules.calendar import (
     dates,
     weekdays,
 )
-
-if TYPE_CHECKING:
-    from headworks.config.schema.triggers import Blackout as BlackoutSection
-    from headworks.config.schema.triggers import Calendar as CalendarSection
+lazy from headworks.config.schema.triggers import Blackout as BlackoutSection
+lazy from headworks.config.schema.triggers import Calendar as CalendarSection
 
 FILE_BYTES_MAX = 1024 * 1024
 _LINE = re.compile(r"cannot read line (\d+) of the \w+: (.*?)(?:; (.*))?", re.DOTALL)

@@ -18,6 +18,10 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.errors import Refused
 from headworks.model.records.schema_versions import parse_version
 from headworks.model.specs import TopicSchema
+lazy from headworks.records.sql.record_query import RecordQuery
+lazy from headworks.records.sql.statements import query_problem
+lazy from headworks.records.typed_records import without_types
+lazy from headworks.streams.log.record_batch import Record
 
 SQL_CHARS_MAX = 100_000
 
@@ -56,8 +60,6 @@ def _is_older(declared: Declared, path: tuple[str, ...], schema: TopicSchema) ->
 
 
 def _is_valid_query(declared: Declared, path: tuple[str, ...], sql: str, old: Mapping[str, Any]) -> bool:
-    from headworks.records.sql.statements import query_problem
-
     if len(sql) > SQL_CHARS_MAX:
         declared.refuse(path, f"the query is longer than {SQL_CHARS_MAX} characters", "")
         return False
@@ -84,10 +86,6 @@ def _is_one_to_one(
     """Check with a sample record that the converter is one-to-one. `old` is the older schema, and `required` lists the
     fields that the result must have.
     """
-    from headworks.records.sql.record_query import RecordQuery
-    from headworks.records.typed_records import without_types
-    from headworks.streams.log.record_batch import Record
-
     sample = Record(b"a key", json.dumps(dict.fromkeys(_fields(old))).encode(), (("a header", b"its value"),), 1_000)
     try:
         results = RecordQuery(sql, edition=declared.edition).apply(sample)
@@ -118,6 +116,6 @@ def _applied_schema(history: Path | None, version: str) -> dict[str, Any]:
     """The schema of an older version; empty if it was never applied here."""
     try:
         schema = json.loads((history / f"{version}.json").read_bytes()) if history is not None else {}
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     return schema if isinstance(schema, dict) else {}

@@ -24,6 +24,7 @@ from headworks.connector_api.registry import SOURCES
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
 from headworks.model.stage.specs import BY_NODE, ONLY_CHANGES, Address, NodeLists
+lazy from headworks.connector_api.lists.selection import PART_ROWS, division_hint
 
 PACKED_CHARS_MAX = 110_000
 _ENTRY = re.compile(r"(?:(?P<name>[^=]+)=)?(?P<host>[^/]*)(?:/(?P<path>.*))?", re.DOTALL)
@@ -228,8 +229,6 @@ def _validate_tags(
 
 def _division(rows: Rows, fields: Collection[str]) -> str:
     """The remedy for a list with too many rows; empty for any other."""
-    from headworks.connector_api.lists.selection import PART_ROWS, division_hint
-
     return division_hint(len(rows)) if len(rows) > max(FIELDS_MAX - len(fields), PART_ROWS) else ""
 
 

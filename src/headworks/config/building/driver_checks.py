@@ -10,7 +10,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -21,9 +21,7 @@ from headworks.connector_api.registry import driver_plugin_of, parse_with_placeh
 from headworks.errors import NotFound, Unavailable
 from headworks.model.stage.specs import StageSpec
 from headworks.native.accounts import effective_uid
-
-if TYPE_CHECKING:
-    from headworks.config.building.declared import Declared
+lazy from headworks.config.building.declared import Declared
 
 CHECK_S_MAX = 20.0  # below the watchdog of a stage, which also runs the check
 PROBLEMS_MAX = 50  # of one stage

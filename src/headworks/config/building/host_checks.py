@@ -17,7 +17,6 @@ import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
@@ -41,9 +40,10 @@ from headworks.native.limits import hard_limit
 from headworks.native.paths import HAS_MODE_BITS
 from headworks.native.programs import SYSTEM_PATH, has_directory
 from headworks.streams.kafka.connection import SCHEME, ClusterConnection
-
-if TYPE_CHECKING:  # it imports pydantic, which would delay the system process's first unit start
-    from headworks.config.building.declared import Declared
+lazy from headworks import plugins
+lazy from headworks.config.building.declared import Declared
+lazy from headworks.config.building.driver_checks import check_drivers
+lazy from headworks.config.schema.yaml_snippets import as_list, command_argv
 
 FIRST_LINE_BYTES_MAX = 256  # as in the kernel
 ENTER, READ = 1, 4  # permission bits; ENTER is the execute bit
@@ -117,8 +117,6 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks, other
     _check_env_files(env_files)
     _report_extras(missing_extras, other_extras)
     if driver_stages and checks.home is not None:
-        from headworks.config.building.driver_checks import check_drivers
-
         check_drivers(driver_stages, checks.home)
 
 
@@ -164,8 +162,6 @@ def _check_stage_files(declared: Declared, spec: UnitSpec) -> None:
 
 def _check_plugin(declared: Declared, name: str, home: str) -> None:
     """Only warn: a removed plugin must not prevent the other units from being applied."""
-    from headworks import plugins
-
     try:
         plugins.find(home, name, plugins.TRANSFORM)
     except NotFound as error:
@@ -318,8 +314,6 @@ def _check_program(
 
 def _meant_for_shell(text: str) -> str:
     """A hint for shell syntax such as `~/bin/job` or `sh -c job`; otherwise empty."""
-    from headworks.config.schema.yaml_snippets import as_list, command_argv
-
     if text.startswith("~/"):
         return f'`~` is not expanded; write "${{env:HOME}}{text[1:]}"'
     return (
@@ -399,7 +393,7 @@ def _own_name() -> str:
 def _user_exists(name: str) -> bool:
     try:
         account_named(name)
-    except (KeyError, ValueError):  # unknown or invalid name
+    except KeyError, ValueError:  # unknown or invalid name
         return False
     return True
 
@@ -407,6 +401,6 @@ def _user_exists(name: str) -> bool:
 def _group_exists(name: str) -> bool:
     try:
         gid_named(name)
-    except (KeyError, ValueError):  # unknown or invalid name
+    except KeyError, ValueError:  # unknown or invalid name
         return False
     return True

@@ -19,6 +19,8 @@ from headworks.connector_api.lookups import LOOKUPS
 from headworks.errors import Refused
 from headworks.model.signals.device_values import parse_zone
 from headworks.model.stage.specs import Address
+lazy from headworks.connector_api.lists.literal import read_literally
+lazy from headworks.connector_api.lists.reading import read_list
 
 FILE_BYTES_MAX = {"csv": 4 << 20, "xlsx": 4 << 20, "l5x": 32 << 20}  # by the kind of address
 _CSV_OPTIONS = LOOKUPS["csv"].options.keys() - {"every", "empty"}
@@ -52,9 +54,6 @@ def read_rows(
     Older versions read `valid_from` and `valid_until` as labels. So they are dates only with the option `dated`, or if
     the list is invalid otherwise, as it is with several rows for a device.
     """
-    from headworks.connector_api.lists.literal import read_literally
-    from headworks.connector_api.lists.reading import read_list
-
     address = _file_address(text, list_format)
     if string_column:
         address.options["string"] = f"{address.options.get('string', '')},{string_column}"

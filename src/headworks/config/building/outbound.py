@@ -81,7 +81,7 @@ def _certificates(declared: Declared, written: str, number: int) -> str:
     certificates = "".join(f"{block}\n" for block in _CERTIFICATE.findall(text))
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificates)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         hint = "use a PEM file; convert a DER file with `openssl x509 -inform der -in FILE`"
         declared.refuse(path, f"{file} contains no valid certificate", hint)
     return certificates

@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 from typing import Any
 from zoneinfo import ZoneInfo
+lazy from zoneinfo import available_timezones
 
 from headworks.config.building.addresses import address_problem
 from headworks.config.building.containers import forwarded_target
@@ -40,7 +41,7 @@ def zone_exists(name: str) -> bool:
     """Whether the time zone database has this name."""
     try:
         ZoneInfo(name)
-    except (OSError, ValueError, KeyError):  # a directory, a path outside the database, or an unknown name
+    except OSError, ValueError, KeyError:  # a directory, a path outside the database, or an unknown name
         return False
     return True
 
@@ -64,8 +65,6 @@ SUMMER_TIMES = {
 
 def zone_hint(name: str) -> str:
     """Suggest the closest names in the time zone database."""
-    from zoneinfo import available_timezones
-
     if name.upper() in SUMMER_TIMES:
         return (
             f"this abbreviation covers only daylight saving time; use `{SUMMER_TIMES[name.upper()]}`, which "

@@ -16,6 +16,7 @@ from headworks.errors import Refused
 from headworks.model.history.reports import LOOKUP_ROWS_MAX, LOOKUPS_MAX, LookupSpec
 from headworks.model.signals.device_values import parse_zone
 from headworks.model.stage.specs import Address
+lazy from headworks.tabular.tables import csv_options, read_table
 
 _TABLE = re.compile(r"(?!cells$)[a-z_][a-z0-9_]{0,63}")
 _DATE_START = re.compile(r"\d{4}-\d\d-\d\d\b|\d{4}-\d\d-\d\dT|\d\d?\.\d\d?\.\d{4}\b")
@@ -56,8 +57,6 @@ def _address(text: str) -> Address:
 
 
 def _lookup(declared: Declared, path: KeyPath, name: str, address: Address) -> LookupSpec:
-    from headworks.tabular.tables import csv_options, read_table
-
     content = list_content(declared, path, address)
     try:
         names, lines = read_table(content, address.options)

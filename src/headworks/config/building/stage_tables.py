@@ -14,6 +14,7 @@ from headworks.model.cluster.origin import QUALIFIED_KEY_SQL
 from headworks.model.specs import TopicSpec
 from headworks.model.stage.specs import StageSpec
 from headworks.records.sql.text import LONE_WINDOW_FUNCTION, has_lone_window_function
+lazy from headworks.records.sql.statements import state_references
 
 _TABLE = re.compile(r"(?!(records|previous|last_output)$|sqlite_)[a-z_][a-z0-9_]{0,63}", re.ASCII)
 _REFERENCE = re.compile(r"\$\{[^}]*\}")
@@ -45,8 +46,6 @@ def build_lookups(declared: Declared, settings: Stage) -> dict[str, str]:
 
 def check_state(declared: Declared, stage: StageSpec, sql: str) -> None:
     """Check the settings of a stage against the state that its query uses."""
-    from headworks.records.sql.statements import state_references
-
     if not stage.window_s and has_lone_window_function(sql):
         declared.warn(("sql",), *LONE_WINDOW_FUNCTION)
     state = state_references(sql, stage.lookups)
@@ -62,8 +61,6 @@ def check_state(declared: Declared, stage: StageSpec, sql: str) -> None:
 
 def check_state_per_node(declared: Declared, stage: StageSpec, sql: str) -> None:
     """Refuse state by key if the source is a `per_node` topic, whose keys do not identify a device."""
-    from headworks.records.sql.statements import state_references
-
     state = state_references(sql, stage.lookups)
     if state.is_per_key or state.latest:
         message = f"the state of a key would mix the nodes of `{stage.source}`, which is `per_node`"

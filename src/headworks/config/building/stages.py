@@ -47,6 +47,7 @@ from headworks.model.stage.specs import (
     without_topic_options,
 )
 from headworks.records.sql.text import groups_by_key
+lazy from headworks.records.sql.statements import stage_query_problem
 
 PROGRAM = ("python", "-m", "headworks.stage")  # `python` is replaced with Headworks' interpreter at each start
 WINDOW_S_MIN = 0.1
@@ -116,7 +117,7 @@ def _with_fields(declared: Declared, settings: Stage, stage: StageSpec) -> Stage
     try:
         address = parse_with_placeholders(stage.source)
         check = SOURCES[address.kind].check_fields
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return stage
     if check and settings.format:
         declared.refuse(("format",), f"`{address.kind}:` has no payloads", "remove `format`", key=True)
@@ -277,14 +278,10 @@ def _sql(declared: Declared, settings: Stage, lookups: Mapping[str, str]) -> str
             ("sql",), f"the query is longer than {SQL_CHARS_MAX} characters", "split it into several stages"
         )
         return ""
-    if (text := _with_files(sql)) is not None:
-        from headworks.records.sql.statements import stage_query_problem
-
-        if problem := stage_query_problem(text, lookups):
-            declared.refuse(
-                ("sql",), f"invalid SQL: {problem[0]}", "use SQLite syntax and select from the table `records`"
-            )
-            return ""
+    text = _with_files(sql)
+    if text is not None and (problem := stage_query_problem(text, lookups)):
+        declared.refuse(("sql",), f"invalid SQL: {problem[0]}", "use SQLite syntax and select from the table `records`")
+        return ""
     return sql
 
 
@@ -292,7 +289,7 @@ def _with_files(sql: str) -> str | None:
     """Expand `${file:…}` in the query now; None if it can be expanded only when a run starts."""
     try:
         return expand(sql, lambda ref: read_text(Path(ref.name), "query") if ref.kind == "file" else None)
-    except (VariableError, Error):
+    except VariableError, Error:
         return None
 
 
@@ -404,8 +401,6 @@ def _with_default(target: str, option: str, value: str) -> str:
 
 def _check_columns(declared: Declared, sql: str, schema: str) -> None:
     """Check the query's columns, if the schema forbids additional properties."""
-    from headworks.records.sql.statements import stage_query_problem
-
     parsed = json.loads(schema)
     if not isinstance(parsed, dict) or parsed.get("additionalProperties") is not False or "properties" not in parsed:
         return
@@ -437,6 +432,6 @@ def _check_raw_topics(stages: Sequence[tuple[Declared, StageSpec]], topics: Mapp
 def _has_transient_payloads(source: str) -> bool:
     try:
         connector = SOURCES[parse_with_placeholders(source).kind]
-    except (ValueError, KeyError):  # already reported
+    except ValueError, KeyError:  # already reported
         return True
     return not (connector.replayable or connector.check_fields)

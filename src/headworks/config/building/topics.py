@@ -118,7 +118,7 @@ def check_partitions(declared: Declared, sections: Mapping[str, Topic], home: st
     for name, settings in sections.items():
         try:
             existing = int(json.loads(Path(home, Layout.TOPIC_SETTINGS, f"{name}.json").read_bytes())["partitions"])
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             continue
         if existing > settings.partitions:
             message = f"`{name}` has {existing} partitions, and the count cannot be reduced"
@@ -227,7 +227,7 @@ def _applied_schemas(
         if version := parse_version(file.stem):
             try:
                 schemas[version] = dict(json.loads(file.read_bytes()))
-            except (ValueError, TypeError):
+            except ValueError, TypeError:
                 text = f"compatibility with schema version {file.stem} is not checked because {file} is corrupt"
                 declared.warn(path, text, "the version in use is repaired at the next start; restore or delete others")
     return schemas

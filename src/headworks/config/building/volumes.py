@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -21,9 +20,7 @@ from headworks.model.supervision.volumes import (
     volume_path,
 )
 from headworks.names import without_app
-
-if TYPE_CHECKING:
-    from headworks.config.schema.volumes import Volume
+lazy from headworks.config.schema.volumes import Volume
 
 DeclaredVolume = tuple[Declared, VolumeSpec]  # with the file that declares it
 

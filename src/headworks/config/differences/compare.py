@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
+lazy import yaml
 
 from headworks.config.behaviour.editions import changed_versions
 from headworks.config.differences.history_risks import with_history_risks
@@ -112,8 +113,6 @@ def changed_release_settings(
 
 
 def _declared_values(definition: Definition) -> Values:
-    import yaml
-
     declaration = yaml.safe_load(definition.settings)
     recipe = hashlib.sha256(msgspec.json.encode(definition.files, order="sorted")).hexdigest()[:12]
     nodes = [member.node for member in definition.members]

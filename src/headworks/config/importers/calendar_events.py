@@ -66,7 +66,7 @@ def _is_zone(word: str) -> bool:
         return False
     try:
         return bool(ZoneInfo(word))
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return False
 
 

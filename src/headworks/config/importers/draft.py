@@ -178,7 +178,7 @@ def home_of(user: str) -> str:
     """A local user's home directory, or an empty string if the user does not exist."""
     try:
         return account_named(user).pw_dir
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return ""
 
 

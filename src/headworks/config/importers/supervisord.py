@@ -299,7 +299,7 @@ class _Texts:
         if name in known:
             try:
                 return escape(f"%{flags}{kind}" % known[name])
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 pass
         self.draft.report.add(
             location, f"`{expression[0]}` is undefined here", "correct or remove it; supervisord also rejects it"

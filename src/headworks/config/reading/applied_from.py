@@ -79,7 +79,7 @@ def applied_from(home: str | os.PathLike[str]) -> AppliedFrom:
             {unit: [(folder, glob) for folder, glob in pairs] for unit, pairs in data.get("patterns", {}).items()},
             tuple(map(str, data.get("recipe_files", ()))), tuple(map(str, data.get("list_files", ()))),
         )  # fmt: skip
-    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+    except OSError, ValueError, LookupError, TypeError, AttributeError:
         return AppliedFrom()
 
 

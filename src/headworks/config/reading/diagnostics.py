@@ -10,11 +10,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
+lazy from textwrap import wrap
 
 from msgspec import Struct, field
 from msgspec.structs import asdict
 
 from headworks.errors import Error, Refused
+lazy from headworks.config.inline_secrets import mask_line, mask_message
 
 ERRORS_MAX = 200  # further errors are dropped
 HINT_COLUMNS, WIDTH_MIN = 110, 20
@@ -68,8 +70,6 @@ class Diagnostic(Struct, frozen=True, order=True):
 
 
 def _wrapped(text: str, width: int, indents: tuple[int, int]) -> list[str]:
-    from textwrap import wrap
-
     first, subsequent = (" " * indent for indent in indents)
     return wrap(
         text, width, initial_indent=first, subsequent_indent=subsequent, break_long_words=False, break_on_hyphens=False
@@ -149,8 +149,6 @@ class Report(Struct):
             raise ConfigError(sorted(self.errors, key=lambda error: (order.get(error.file, -1), error.line, error.col)))
 
     def _make_diagnostic(self, location: Location, message: str, hint: str, width: int) -> Diagnostic:
-        from headworks.config.inline_secrets import mask_line, mask_message  # imports the model, which is slow
-
         rows = self.lines.get(location.file, [])
         line = rows[location.line - 1] if 0 < location.line <= len(rows) else ""
         scanned_from = max(0, location.col - SCANNED_CHARS_MAX)

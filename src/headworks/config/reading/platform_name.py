@@ -17,6 +17,9 @@ from headworks.config.reading.locate import file_of
 from headworks.config.reading.regular_files import decode_text
 from headworks.errors import Error, Refused
 from headworks.model.limits import NAME
+lazy from headworks.config.reading.diagnostics import Report
+lazy from headworks.config.reading.layers import MAIN, read_layers
+lazy from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, ScalarNode, top_scalar
 
 _HEAD_BYTES = 8 * 1024
 _END = r"(?:[ \t]+#.*)?[ \t]*"
@@ -66,17 +69,11 @@ def _name_in_head(file: str) -> str:
 
 def _name_without_includes(file: str) -> str:
     """The name in the file itself. Parsing stops there."""
-    from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, top_scalar
-
     return top_scalar(_text(file, TEXT_BYTES_MAX), "platform")
 
 
 def _read(files: Sequence[str]) -> str:
     """Read the name from the fully merged files, with their includes."""
-    from headworks.config.reading.diagnostics import Report
-    from headworks.config.reading.layers import MAIN, read_layers
-    from headworks.config.reading.yaml_nodes import ScalarNode
-
     report = Report()
     tree = read_layers(list(files), report).apps.get(MAIN)
     node = tree.get("platform") if tree is not None else None

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+lazy from difflib import get_close_matches
 
 
 def did_you_mean(word: str, known: Iterable[str], label: str = "allowed") -> str:
     """Suggest the closest known name, and list all of them unless there are too many."""
-    from difflib import get_close_matches  # slow to import, and needed only for errors
-
     names = sorted(set(known))
     folded = {name.lower().replace("-", "_"): name for name in names}
     near = get_close_matches(word.lower().replace("-", "_"), list(folded), n=1, cutoff=0.6)

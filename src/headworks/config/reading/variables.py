@@ -25,6 +25,7 @@ from functools import lru_cache
 from msgspec import Struct, field
 
 from headworks.native.paths import is_rooted
+lazy from headworks.config.reading.suggestions import did_you_mean
 
 EARLY = ("platform", "app", "unit", "root_dir", "app_dir")
 LATE = ("version", "version_dir", "run_date", "run_time", "instance", "node", "home", "run")
@@ -255,8 +256,6 @@ class Scope(Struct):
             return VariableError(f"undefined volume `{ref.name}`", "declare it under `volumes:`", at=ref.at)
         if ref.name == "data_dir":
             return VariableError("undefined variable `data_dir`", "add `data: true` to the unit", at=ref.at)
-        from headworks.config.reading.suggestions import did_you_mean  # needed only for errors
-
         known = did_you_mean(ref.name, {*self.values, *EARLY, *LATE} - {"data_dir"}, "known")
         hint = f"{known}\ndeclare it under `vars:`, or escape a shell variable as `$${{{ref.name}}}`"
         return VariableError(f"undefined variable `{ref.name}`", hint, at=ref.at)

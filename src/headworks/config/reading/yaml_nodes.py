@@ -186,7 +186,7 @@ def top_scalar(text: bytes, key: str) -> str:
             if isinstance(name, yaml.ScalarEvent) and name.value == key:
                 return _scalar_text(value)
             _skip(value, events)
-    except (UnicodeDecodeError, StopIteration, yaml.YAMLError):
+    except UnicodeDecodeError, StopIteration, yaml.YAMLError:
         pass
     return ""
 

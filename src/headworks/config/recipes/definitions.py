@@ -38,7 +38,7 @@ def read_record(home: str | Path, name: str, shape: Any) -> Any:
     """Read a file that can be recreated. Returns None if it is missing or corrupt."""
     try:
         return msgspec.json.decode(Path(home, Layout.REPLICATED, name).read_bytes(), type=shape)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return None
 
 
@@ -46,6 +46,6 @@ def join_times(home: str | Path) -> dict[str, float]:
     """The time at which each node joined the cluster, from the file that `system/cluster/members.py` writes."""
     try:
         members = msgspec.json.decode(Path(home, Layout.NODE_MEMBERS).read_bytes())
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return {}
     return {name: seen["member"]["joined_at"] for name, seen in members.items()}

@@ -11,6 +11,7 @@ import base64
 from collections.abc import Collection, Sequence
 from decimal import Decimal
 from typing import Any
+lazy import lzma
 
 import msgspec
 
@@ -28,8 +29,6 @@ def pack(rows: Sequence[Row]) -> str:
     """Encode rows by column, which compresses several times better."""
     if not rows:
         return ""
-    import lzma
-
     names = dict.fromkeys(name for row in rows for name in row)
     columns = msgspec.json.encode({name: [row.get(name) for row in rows] for name in names})
     return base64.b64encode(lzma.compress(columns, filters=[{"id": lzma.FILTER_LZMA2, "dict_size": 1 << 20}])).decode()
@@ -39,8 +38,6 @@ def unpack(text: str) -> list[Row]:
     """The inverse of `pack`. Every row has every column."""
     if not text:
         return []
-    import lzma
-
     columns = msgspec.json.decode(lzma.decompress(base64.b64decode(text)))
     return [dict(zip(columns, cells, strict=True)) for cells in zip(*columns.values(), strict=True)]
 

@@ -7,16 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from headworks.connector_api.lists.device_lists import Row
 from headworks.connector_api.lists.exports import Export
 from headworks.connector_api.lists.findings import Findings
 from headworks.errors import Refused
 from headworks.model.stage.specs import Address
-
-if TYPE_CHECKING:
-    from headworks.tabular.layout import Sheet
+lazy from headworks.tabular.layout import Sheet
 
 
 class Lookalike(NamedTuple):

@@ -16,6 +16,7 @@ from headworks.model.stage.specs import Address
 from headworks.tabular.decoding import detect_encoding
 from headworks.tabular.layout import DELIMITERS, CsvOptions, CsvRow, Sheet, read_rows, read_rows_with_stray_quotes
 from headworks.tabular.tables import csv_options
+lazy from headworks.tabular.workbooks import read_workbook
 
 WORKBOOK = "xlsx"  # the kind of its address
 HEADER_ROWS_MAX = 100
@@ -74,8 +75,6 @@ def _csv_rows(content: bytes, options: CsvOptions, known: Collection[str]) -> tu
 def _workbook_rows(
     content: bytes, name: str | None, options: CsvOptions, known: Collection[str], usual_sheets: Sequence[str]
 ) -> tuple[str, list[CsvRow]]:
-    from headworks.tabular.workbooks import read_workbook
-
     workbook = read_workbook(content, name, options.decimal or ".")
     sheets = {title: rows for title, rows in workbook.items() if rows}
     candidates = [title for title, rows in sheets.items() if _find_header(rows, options, known)[0] > 1] or list(sheets)

@@ -89,7 +89,7 @@ def _check_encoding(value: str) -> Problem | None:
     try:
         if _ASCII.encode(value).endswith(_ASCII.encode()) or codecs.lookup(value).name.startswith("utf-16"):
             return None
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         pass
     return Problem(f"unsupported encoding `{value}`", "use one such as utf-8, windows-1250 or utf-16-le")
 

@@ -11,6 +11,8 @@ import re
 from re import _parser  # type: ignore[attr-defined]
 from typing import Any
 
+lazy from pydantic_core import SchemaError, SchemaValidator, core_schema
+
 PATTERN_CHARS_MAX = 1000
 SUBJECT_CHARS_MAX = 4096
 
@@ -19,8 +21,6 @@ class LinePattern:
     """Raises ValueError with a message for the user, and a hint after a semicolon."""
 
     def __init__(self, text: str) -> None:
-        from pydantic_core import SchemaError, SchemaValidator, core_schema
-
         if len(text) > PATTERN_CHARS_MAX:
             raise ValueError(f"`pattern` is longer than {PATTERN_CHARS_MAX:,} characters")
         try:

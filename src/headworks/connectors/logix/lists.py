@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from headworks.connector_api.lists.exports import Export, ExportRows
 from headworks.connector_api.lists.file_formats import L5X
@@ -12,9 +11,8 @@ from headworks.connector_api.lists.formats import SELECTORS, ListTable
 from headworks.connector_api.polling import lists
 from headworks.connectors.logix.studio import STUDIO
 from headworks.model.stage.specs import Address
-
-if TYPE_CHECKING:
-    from headworks.tabular.layout import Sheet
+lazy from headworks.connectors.logix.l5x import read_l5x
+lazy from headworks.tabular.layout import Sheet
 
 _CONTROLLER_SCOPE = r"(controller|global)([ _-]?(scoped?|tags?))?"
 _UNSIGNED = ("BYTE", "WORD", "DWORD", "QWORD")
@@ -63,8 +61,6 @@ def _convert_kepware(rows: ExportRows) -> None:
 
 
 def _read_l5x(content: bytes, _address: Address) -> tuple[Sheet, Export]:
-    from headworks.connectors.logix.l5x import read_l5x
-
     return read_l5x(content)
 
 

@@ -13,6 +13,7 @@ from headworks.connector_api.polling.lists import KEPWARE, scaling_words, skip_u
 from headworks.connectors.modbus.addresses import device_address
 from headworks.connectors.modbus.fields import COUNT_MAX
 from headworks.connectors.modbus.list_addresses import MODICON, resolve_addresses
+lazy from headworks.connectors.modbus.list_types import resolve_types  # compiles many patterns
 
 _UNIT_ID_TITLES = ("unitid", "slave", "slave_id", "slaveid", "unit")
 _REGISTER_TITLES = {
@@ -31,8 +32,6 @@ _REGISTER_TITLES = {
 
 
 def _normalize(table: ListTable) -> None:
-    from headworks.connectors.modbus.list_types import resolve_types  # compiles many patterns
-
     resolve_addresses(table)
     resolve_types(table)
     is_as_written = table.is_native and table.options.get("base", "0") == "0"

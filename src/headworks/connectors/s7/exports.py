@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
 
 from headworks.connector_api.lists.exports import Cells, Export, ExportRows
 from headworks.connector_api.polling.lists import KEPWARE, KEPWARE_TYPES, skip_unsupported_kepware
 from headworks.connectors.s7.variables import BLOCK_MAX, DEFAULT_LENGTH, width_of
 from headworks.errors import Refused
 from headworks.model.stage.specs import Address
-
-if TYPE_CHECKING:
-    from headworks.tabular.layout import Sheet
+lazy from headworks.connector_api.lists.sheets import read_sheet
+lazy from headworks.tabular.layout import Sheet
 
 _WINCC_RANGES = {
     "rawlow": "startvalueplc",
@@ -67,8 +65,6 @@ def _is_set(rows: ExportRows, line: int, cells: Cells, key: str) -> bool:
 
 def read_flexible(content: bytes, address: Address) -> tuple[Sheet, Export]:
     """WinCC flexible describes its columns in comments instead of a header."""
-    from headworks.connector_api.lists.sheets import read_sheet
-
     options = {**address.options, "columns": _FLEXIBLE_COLUMNS}
     sheet = read_sheet(content, address._replace(options={"delimiter": "\\t", **options}), ())
     rows = [row for row in sheet.rows if not row.cells[0].startswith("#")]

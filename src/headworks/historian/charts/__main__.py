@@ -36,6 +36,7 @@ from headworks.model.signals.device_values import parse_zone
 from headworks.model.specs import PlatformSpec
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.topics.connection import connected
+lazy from headworks.historian.charts.archive_scan import ArchiveScanner  # `ParquetArchive` has checked the extra
 
 SLICE_S, ABANDONED_S = 1.0, 20.0
 SCANS_MAX = 8
@@ -141,8 +142,6 @@ class Charts:
                 ranges = offset_ranges(cluster, request.topic, period.start, only=request.partition)
                 yield from TopicScanner(*settings).scan(cluster, ranges, period)
             return
-        from headworks.historian.charts.archive_scan import ArchiveScanner  # `ParquetArchive` has checked the extra
-
         if not request.topic:
             with archive.snapshot(period) as snapshot:
                 archived = ArchiveScanner(*settings).scan(snapshot, period)

@@ -117,5 +117,5 @@ def _time_ms(value: Any, zone: tzinfo) -> int:
         if moment.year < 1900 or moment.year == 1970:
             return 0
         return round((moment if moment.tzinfo else moment.replace(tzinfo=zone)).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from headworks.client import Client
 from headworks.client.store_file import stored_units
@@ -31,10 +31,10 @@ from headworks.signals.moves import Move
 from headworks.signals.timelines import MEMORY_MS, Timelines
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.topic_lookup import partitions_of
-
-if TYPE_CHECKING:  # these need an extra
-    from headworks.history.series.archived_days import ArchivedDays
-    from headworks.history.snapshot import ArchiveSnapshot
+lazy from headworks.historian.charts.archive_scan import archive_samples  # `ParquetArchive` has checked the extra
+lazy from headworks.history.series.archive_points import table_points, with_keys
+lazy from headworks.history.series.archived_days import ArchivedDays
+lazy from headworks.history.snapshot import ArchiveSnapshot
 
 REUSE_FACTOR, REUSE_S_MAX = 20, 30.0  # of the time that fetching a topic's spans has taken
 _DOUBTS = ("replayed", "recreated")  # gaps of these causes have no known start, and may lack nothing
@@ -181,9 +181,6 @@ class Opening:
         return snapshot
 
     def _open_days(self, snapshot: ArchiveSnapshot) -> Steps[None]:
-        from headworks.historian.charts.archive_scan import archive_samples  # `ParquetArchive` has checked the extra
-        from headworks.history.series.archived_days import ArchivedDays
-
         files = filter(snapshot.has_origin, snapshot.candidates())
         days = ArchivedDays(snapshot.storage, snapshot.index, files, self._rules, self._cache)
         self._snapshot, self._days, period = snapshot, days, self._period
@@ -226,8 +223,6 @@ class Opening:
             return {}
         if (tables := self._snapshot.last_states()) is None:
             return None
-        from headworks.history.series.archive_points import table_points, with_keys
-
         wanted = Wanted.of(signals)
         found = [table_points(with_keys(rows, wanted), wanted.fields, self._rules, is_sorted=False) for rows in tables]
         parts = {signal: [points[signal] for points in found if signal in points] for signal in signals}

@@ -22,6 +22,9 @@ from headworks.model.history.reports import ReportSpec
 from headworks.native.programs import lower_priority
 from headworks.operations.applied_spec import applied_spec, report_named
 from headworks.roles import check_topic, is_internal_topic
+lazy from headworks.historian.charts.histories import Histories
+lazy from headworks.historian.exports import files, request, table
+lazy from headworks.historian.reports import ranges, running, serving
 
 SLICE_S = 0.5
 
@@ -81,9 +84,6 @@ class ReportJobs:
         return self._export(job) if job.is_export else self._report(job)
 
     def _export(self, job: ReportJob) -> Generator[str, None, bytes]:
-        from headworks.historian.charts.histories import Histories
-        from headworks.historian.exports import files, request, table
-
         requested = files.request_of(job.request, job.action)
         if not job.is_admin:
             for signal in requested.signals:
@@ -99,8 +99,6 @@ class ReportJobs:
         if not self._has_low_priority:
             lower_priority()
             self._has_low_priority = True
-        from headworks.historian.reports import ranges, running, serving
-
         try:
             request = msgspec.convert(job.request, ranges.ReportRequest)
         except msgspec.ValidationError as error:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import tzinfo
 from itertools import compress
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from headworks.foundation.redact import Redactor
 from headworks.historian.charts.cache import ExtractCache
@@ -23,9 +23,7 @@ from headworks.records.event_order import RETAINED
 from headworks.records.record_fields import record_filter, redacted_record
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Fields, Record
-
-if TYPE_CHECKING:  # it needs an extra
-    from headworks.history.snapshot import ArchiveSnapshot
+lazy from headworks.history.snapshot import ArchiveSnapshot
 
 GROUP_RECORDS = 4000  # decoded at once
 SEARCHED_KEYS_MAX = 16  # each takes a pass over the bytes

@@ -139,7 +139,7 @@ def parameter(data: bytes | None, oid: int, *, is_binary: bool = False) -> Const
         if oid in _BY_ARRAY_OID:
             return Constant(_binary_array(data, kind) if is_binary else array_elements(decoded(data)), duckdb_type)
         return Constant(_binary_text(data, kind) if is_binary else decoded(data), duckdb_type)
-    except (ValueError, ArithmeticError, struct.error):
+    except ValueError, ArithmeticError, struct.error:
         raise Refused(f"cannot read a parameter as {kind.sql_name}", sqlstate="22P02") from None
 
 

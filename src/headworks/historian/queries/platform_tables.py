@@ -20,6 +20,7 @@ from headworks.names import EVERY
 from headworks.nodes import identity
 from headworks.roles import is_internal_topic
 from headworks.signals.catalog import type_of
+lazy from headworks.historian.search.jobs import SignalSearch
 
 SCHEMA = "platform"
 DEVICES_MAX = 200_000
@@ -46,8 +47,6 @@ def _current_values(client: Client, period: range, warn: _Warn) -> Iterator[_Row
 
 
 def _signals(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
-    from headworks.historian.search.jobs import SignalSearch
-
     live = set[tuple[str, str, str]]()
     for signal, device, reading in _live_readings(client, warn):
         live.update((topic, device["key"], reading["field"]) for topic in (device["topic"], device["shared_topic"]))

@@ -25,6 +25,9 @@ from headworks.historian.exports.request import TIME, ExportRequest, Limits, che
 from headworks.historian.queries.scan import ALL_TIME, is_constant, nodes, select_of
 from headworks.history.files import parquet_columns
 from headworks.operations.applied_spec import applied_spec
+lazy from headworks.historian.charts.histories import Histories
+lazy from headworks.historian.exports.table import read_table
+lazy from headworks.historian.reports.running import finished
 
 FUNCTION = "resample"  # also the schema of the tables that replace its calls
 CALLS_MAX = 8
@@ -130,10 +133,6 @@ def check_not_redacted(request: ExportRequest) -> None:
 
 def write_table(client: Client, request: ExportRequest, path: Path, progress: Callable[[str], object]) -> list[str]:
     """Write a Parquet file, and return the warnings. Other queries start faster without these modules."""
-    from headworks.historian.charts.histories import Histories
-    from headworks.historian.exports.table import read_table
-    from headworks.historian.reports.running import finished
-
     export = checked(request, applied_spec(client), LIMITS, time.time())
     table = finished(read_table(export, Histories(client).open), progress)
     types = [pa.float64() if column.texts is None else pa.string() for column in table.columns]

@@ -35,6 +35,7 @@ from headworks.operations.topics.connection import connected
 from headworks.operations.topics.records import newest_records
 from headworks.roles import is_internal_topic
 from headworks.streams.client.interface import KafkaClient
+lazy from headworks.historian.reports.running import finished, run_report
 
 HISTORY = "history"  # the schema in which a topic includes its archive
 REPORTS = "reports"
@@ -142,8 +143,6 @@ class TableCatalog:
 
     def _cells(self, name: str, period: range, directory: Path) -> Files:
         """A report's `sql` and its total can depend on every period, so the statement must not narrow their range."""
-        from headworks.historian.reports.running import finished, run_report
-
         platform = applied_spec(self._client())
         report = report_named(platform, name)
         if period != self.scan.period:  # a condition may select the future, which a report's range must not

@@ -226,7 +226,7 @@ def _documents(column: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
 def _nested_fields(name: str, document: str) -> Sequence[CatalogField]:
     try:
         record = _record({name: msgspec.json.decode(document)})
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ()
     return [CatalogField(item.field, type_of(item.value), "") for item in readings_of(record, _NO_SOURCE)]
 

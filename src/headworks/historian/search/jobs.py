@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing
 from hashlib import blake2b
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -32,9 +32,9 @@ from headworks.operations.applied_spec import applied_spec
 from headworks.signals.catalog import SIGNALS_MAX, CatalogDevice, CatalogField, SignalCatalog, joined_signals
 from headworks.signals.index import redacted
 from headworks.signals.labels import topic_labels
-
-if TYPE_CHECKING:  # these need an extra
-    from headworks.historian.search.contents import ArchiveContents, FieldsOfSeries
+lazy from headworks.historian.search.contents import ArchiveContents, FieldsOfSeries
+lazy from headworks.history.files.row_groups import ANY_TIME
+lazy from headworks.history.files.series_keys import origin_of, record_key
 
 SLICE_S = 0.3
 REUSE_S_MIN, REUSE_FACTOR = 2.0, 20  # of the time that listing the files has taken
@@ -82,9 +82,6 @@ class _TopicSignals:
     def _read_files(self) -> Generator[None, None, float]:
         """Returns the duration of the listing."""
         archive = required_archive(self._home, self._platform, self._topic)  # which checks the extra
-        from headworks.historian.search.contents import ArchiveContents
-        from headworks.history.files.row_groups import ANY_TIME
-
         name = f"{self._topic} {archive.name} {self._labels.per_node} {self._labels.fields}"
         cache_key = f"signals-1-{blake2b(name.encode(), digest_size=12).hexdigest()}"
         if self._contents is None:
@@ -112,8 +109,6 @@ class _TopicSignals:
         return listing_s
 
     def _show(self, fields: FieldsOfSeries) -> Iterator[None]:
-        from headworks.history.files.series_keys import origin_of, record_key
-
         if fields == self._shown:
             return
         by_series, devices = (yield from fields.by_series()), dict[tuple[str, str], CatalogDevice]()

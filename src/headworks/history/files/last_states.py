@@ -66,7 +66,7 @@ def stored_states(storage: Storage, expired_ms: int) -> LastStates | None:
     try:
         stored = msgspec.msgpack.decode(storage.read_states(), type=_Stored)
         tables = decoded_tables(stored.tables)
-    except (ValueError, pa.ArrowException):
+    except ValueError, pa.ArrowException:
         return None
     return LastStates(stored.before_ms, tables) if stored.before_ms >= expired_ms else None
 

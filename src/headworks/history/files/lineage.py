@@ -9,9 +9,11 @@ import time
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
+lazy import pyarrow as pa
+lazy import pyarrow.parquet as pq
 
 from headworks.foundation import files
 from headworks.history.files.file_names import DAY_MS, day_of
@@ -19,10 +21,6 @@ from headworks.history.files.origin import NO_TOPIC, file_origin
 from headworks.history.files.original_files import Footer
 from headworks.history.files.storage import DirectoryStorage
 from headworks.model.stage.positions import topic_id
-
-if TYPE_CHECKING:
-    import pyarrow as pa
-    import pyarrow.parquet as pq
 
 POSITIONS = b"headworks.positions"  # metadata of an original file: [offset, note] by partition
 DATES = b"headworks.dates"  # metadata of a bucket's head: the number of files in each `date=` directory

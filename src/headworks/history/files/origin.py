@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+lazy import pyarrow.parquet as pq
 
 from headworks.model.stage.specs import SHARED, StageSpec, is_topic, without_topic_options
-
-if TYPE_CHECKING:
-    import pyarrow.parquet as pq
 
 ORIGIN = b"headworks.origin"  # file metadata
 NO_TOPIC = "(none)"  # the stage changed the records, or had another kind of source

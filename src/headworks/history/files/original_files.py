@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate, chain, takewhile
-from typing import TYPE_CHECKING, BinaryIO, NamedTuple
+from typing import BinaryIO, NamedTuple
 
 import cramjam
+lazy import pyarrow as pa
+lazy import pyarrow.parquet as pq
 
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import stage_of_group
@@ -14,11 +16,7 @@ from headworks.records.packed_records import pack_records, unpack_records
 from headworks.streams.log import record_batch
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.record_columns import RecordColumns
-
-if TYPE_CHECKING:  # see `arrow_calls.py`
-    import pyarrow as pa
-
-    from headworks.history.files.parquet_columns import Columns
+lazy from headworks.history.files.parquet_columns import Columns
 
 RECORDS_MAX = 200_000  # of one file
 BYTES_MAX = 64 * 1024 * 1024  # of the records of one file
@@ -70,8 +68,6 @@ class RecordBuffer:
 
     def _write_groups(self, file: BinaryIO, columns: Columns, metadata: Mapping[bytes, str | bytes]) -> bool:
         """Return False if a later row group changed the schema. Columns only widen, so a later pass succeeds."""
-        import pyarrow.parquet as pq
-
         tables = map(columns.table, self.groups())
         first = next(tables)
         with pq.ParquetWriter(file, first.schema.with_metadata(metadata), compression="zstd") as writer:

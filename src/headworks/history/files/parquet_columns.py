@@ -323,7 +323,7 @@ def _doubles(values: list[Any]) -> pa.Array:
     """JSON may spell a large double as an integer, which Arrow rejects above 2**53 even if it is exact."""
     try:
         return _array(values, FLOAT64)
-    except (pa.ArrowInvalid, OverflowError):
+    except pa.ArrowInvalid, OverflowError:
         return pa.array([coerce(value, FLOAT64) for value in values], pa.float64())
 
 

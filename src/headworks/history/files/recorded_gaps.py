@@ -5,15 +5,11 @@ So they are stored atomically with the position that causes them, and outlast me
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
+lazy import pyarrow as pa
 
 from headworks.history.coverage import Gap
 from headworks.history.files.original_files import Footer
-
-if TYPE_CHECKING:
-    import pyarrow as pa
 
 RECORDED_GAPS = b"headworks.gaps"
 RECORDED_GAPS_MAX = 100  # beyond these, the nearest ones are joined

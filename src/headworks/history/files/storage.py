@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
+
+lazy import pyarrow.parquet as pq  # see `arrow_calls.py`
 
 from headworks.connector_api.claims import Claim, Slot
 from headworks.foundation import files
@@ -13,9 +15,6 @@ from headworks.foundation.file_locks import locked
 from headworks.history.files.auxiliary_files import ARCHIVE_INDEX
 from headworks.history.files.file_names import FileName, stage_names, tags_after
 from headworks.history.files.rewrite import Rewrite
-
-if TYPE_CHECKING:
-    import pyarrow.parquet as pq
 
 
 class StoredFile(NamedTuple):
@@ -106,8 +105,6 @@ class DirectoryStorage:
         return (self.directory / name).read_bytes()
 
     def footer(self, file: StoredFile) -> pq.FileMetaData:
-        import pyarrow.parquet as pq  # see `arrow_calls.py`
-
         return pq.read_metadata(file.location)
 
     def content(self, file: StoredFile) -> Path:

@@ -25,7 +25,7 @@ def decode_documents(values: Sequence[Any]) -> list[Any]:
     """`decode_document` for each value."""
     try:
         return list(map(_decode, values))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return list(map(decode_document, values))
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, repeat
 from math import isnan
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.series.points import NO_POINTS, Content, Points, Signal, Steps, day_span, joined
@@ -19,9 +19,7 @@ from headworks.history.series.spool import Spool
 from headworks.history.series.summaries import COARSE_MS, FINE_MS
 from headworks.model.signals.device_values import UNSET_BEFORE_MS
 from headworks.signals.timelines import MEMORY_MS, NEVER_MS, Lifetime
-
-if TYPE_CHECKING:  # it needs an extra
-    from headworks.history.series.archived_days import ArchivedDays
+lazy from headworks.history.series.archived_days import ArchivedDays
 
 RECENT_MS = 3_600_000  # before a period, in which its preceding reading is looked for first
 EXISTENCE_MS = 31 * DAY_MS  # before a period, in which a field must have occurred

@@ -171,7 +171,7 @@ def _stored_in(path: str) -> _Stored | None:
     try:
         with open(path, "rb", buffering=0) as file:
             stored = _decode(zlib.decompress(file.readall()))
-    except (OSError, ValueError, zlib.error, msgspec.DecodeError):
+    except OSError, ValueError, zlib.error, msgspec.DecodeError:
         return None
     return stored if stored.version == __version__ else None
 

@@ -9,7 +9,7 @@ def read_value(path: Path) -> str:
     """Return the content, or an empty string if the file cannot be read."""
     try:
         return path.read_text().strip()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

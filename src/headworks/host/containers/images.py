@@ -222,7 +222,7 @@ class ImageStore:
 def _read_record(path: Path) -> StoredImage | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=StoredImage)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return None
 
 

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 from typing import Any
+lazy from multiprocessing.connection import Connection
 
 from headworks.errors import Error, Refused
 from headworks.foundation import files
@@ -20,17 +21,16 @@ from headworks.host.volumes.devices import run_tool
 from headworks.native import IS_LINUX
 from headworks.native.accounts import account_of, effective_uid
 from headworks.native.files import O_NOFOLLOW, open_descriptor
+lazy from headworks.host.containers.podman import Podman
 
 
 def run_unshared(home: Path, *command: str | Path) -> bytes | None:
     """Run a command with access to the files of this home's containers. Returns stdout, or None if it fails."""
     if effective_uid() == 0 or not (home / Layout.CONTAINERS).is_dir():
         return None
-    from headworks.host.containers.podman import Podman
-
     try:
         return Podman(str(home)).call("unshare", *map(str, command))
-    except (Error, OSError):
+    except Error, OSError:
         return None
 
 
@@ -103,7 +103,7 @@ class OwnedFiles:
             if function is open_descriptor and isinstance(result, int):
                 result = socket.recv_fds(channel, 1, 1)[1][0]
                 os.set_inheritable(result, False)
-        except (Error, OSError, EOFError):
+        except Error, OSError, EOFError:
             raise PermissionError(errno.EACCES, "Permission denied, and `podman unshare` failed") from None
         if isinstance(result, OSError):
             raise result
@@ -132,10 +132,6 @@ class OwnedFiles:
         return [[range(int(row[1]), int(row[1]) + int(row[2])) for row in table if row] for table in tables]
 
     def _start(self) -> tuple[subprocess.Popen[bytes], socket.socket, Any]:
-        from multiprocessing.connection import Connection
-
-        from headworks.host.containers.podman import Podman
-
         podman = Podman(str(self._home))
         podman.set_up()
         channel, other_end = socket.socketpair()

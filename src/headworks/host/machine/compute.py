@@ -94,7 +94,7 @@ def files(pids: Iterable[tuple[str, int]]) -> tuple[LimitedResource, ...]:
         try:
             limit = resource.prlimit(pid, resource.RLIMIT_NOFILE)[0]
             count = os.stat(f"/proc/{pid}/fd").st_size or len(os.listdir(f"/proc/{pid}/fd"))  # the size: Linux 6.2
-        except (OSError, ValueError):  # the process has exited
+        except OSError, ValueError:  # the process has exited
             continue
         if limit != resource.RLIM_INFINITY:
             usage.append(LimitedResource(count, limit, name))

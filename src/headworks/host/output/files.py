@@ -103,7 +103,7 @@ def _names_in(directory: str) -> list[str]:
     """List a directory. Empty if it is missing, not a directory, or unreadable."""
     try:
         return os.listdir(directory)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return []
 
 

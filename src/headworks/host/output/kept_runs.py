@@ -25,7 +25,7 @@ def kept_runs(directory: Path) -> frozenset[int]:
     """The numbers of an instance's kept runs."""
     try:
         names = os.listdir(f"{directory}/{FOLDER}")
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return frozenset()
     return frozenset(int(name.removesuffix(ENDING)) for name in names if name.removesuffix(ENDING).isdecimal())
 
@@ -49,7 +49,7 @@ def lines_of_kept(directory: Path, run: str) -> list[Line] | None:
     """The output of a kept run, or None for any other run."""
     try:
         data = _path(directory, run).read_bytes()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     return [msgspec.json.decode(line, type=Line) for line in data.splitlines()]
 

@@ -10,6 +10,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from headworks.names import instance_of, run_number
+lazy from headworks.host.output.files import directory_of, raw_files, request_output
+lazy from headworks.host.output.lines import decode_read
+lazy from headworks.streams.log.journal_reader import JournalReader
+lazy from headworks.streams.log.record_batch import unpack
 
 OUTPUT_TIMEOUT_S = 2.0
 
@@ -29,8 +33,6 @@ def wait_for_output(home: Path, run: str) -> None:
 
 def _raw_sizes(home: Path, instance: str, above: int) -> dict[str, int]:
     """The sizes of the raw files of runs numbered above `above`."""
-    from headworks.host.output.files import directory_of, raw_files
-
     sizes = {}
     for file in raw_files(directory_of(home, instance)):
         if file.number > above:
@@ -40,11 +42,6 @@ def _raw_sizes(home: Path, instance: str, above: int) -> dict[str, int]:
 
 
 def _are_taken_over(home: Path, instance: str, sizes: dict[str, int]) -> bool:
-    from headworks.host.output.files import directory_of, request_output
-    from headworks.host.output.lines import decode_read
-    from headworks.streams.log.journal_reader import JournalReader
-    from headworks.streams.log.record_batch import unpack
-
     if not any(sizes.values()):
         return True
     directory = directory_of(home, instance)

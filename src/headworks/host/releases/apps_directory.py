@@ -87,7 +87,7 @@ def _check(home: Path, new: Path) -> None:
         )
     try:
         owner = Path(os.fsdecode((new / OWNER).read_bytes()))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return
     if owner != home and apps_directory(owner) == str(new):
         raise Conflict(

@@ -42,7 +42,7 @@ def read_notes(app: AppFolder, release: str) -> BuildNotes:
     """The notes of a release; empty if it has none."""
     try:
         return msgspec.json.decode((app.built / f"{release}{NOTES}").read_bytes(), type=BuildNotes)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return BuildNotes()
 
 
@@ -112,5 +112,5 @@ def _read(app: AppFolder, release: str) -> tuple[float, str]:
     try:
         at, _, directory = (app.built / release).read_bytes().decode("utf-8", "surrogateescape").partition("\n")
         return float(at), directory
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0.0, ""

@@ -29,6 +29,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
+lazy import tempfile
 
 from headworks.errors import Refused
 from headworks.foundation import files
@@ -99,8 +100,6 @@ class ReleaseFolder:
     @classmethod
     def create(cls, home: Path) -> ReleaseFolder:
         """Create an empty, locked directory for a source whose app is not known yet."""
-        import tempfile  # imported lazily, since the system process never needs it
-
         modules = Path(apps_directory(home))
         modules.mkdir(mode=0o755, exist_ok=True)
         while True:
@@ -137,8 +136,6 @@ class ReleaseFolder:
         """Switch to a copy if the target is on another file system, which a rename cannot cross."""
         if self.path.stat().st_dev == directory.stat().st_dev:
             return
-        import tempfile
-
         copy = Path(tempfile.mkdtemp(prefix=_NEW, dir=directory))
         lock = lock_of(copy)
         assert lock is not None
@@ -261,7 +258,7 @@ def lock_of(path: Path) -> int | None:
     """Lock a directory and return the descriptor. None if it is missing or another process holds the lock."""
     try:
         fd = open_descriptor(path, os.O_RDONLY | O_DIRECTORY)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     try:
         lock_file(fd, wait=False)

@@ -175,7 +175,7 @@ def _private_copies(app: AppFolder) -> Iterator[tuple[Path, str]]:
 def _read_links(release: Path) -> set[str]:
     try:
         return msgspec.json.decode((release / RECORD).read_bytes(), type=set[str])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return set()
 
 

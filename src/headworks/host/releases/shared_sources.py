@@ -68,7 +68,7 @@ def with_remote_services(platform: PlatformSpec, app: AppFolder, release: str) -
     """Add the provisioned services that the release was bound to on the deploying node."""
     try:
         note = read_note(app, release)
-    except (FileNotFoundError, msgspec.DecodeError):  # loading the release reports any missing service
+    except FileNotFoundError, msgspec.DecodeError:  # loading the release reports any missing service
         return platform
     services = {name: unit for name, unit in note.platform.units.items() if unit.provides is not None}
     return msgspec.structs.replace(platform, units=platform.units | services)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import os
 import sqlite3
 import sys
+from importlib import import_module
 from typing import Any
 from urllib.parse import quote
 
 import msgspec
+lazy import psycopg
 
 from headworks.native.accounts import account_named, effective_uid
 
@@ -42,8 +44,6 @@ def _sqlite(query: DatabaseQuery) -> str:
 
 
 def _postgresql(query: DatabaseQuery) -> str:
-    import psycopg
-
     timeout_s = max(2, round(query.timeout_s))
     with psycopg.connect(query.address, connect_timeout=timeout_s) as connection:
         connection.read_only = True
@@ -69,7 +69,7 @@ def main() -> int:
     query = msgspec.json.decode(sys.stdin.buffer.read(), type=DatabaseQuery)
     if not query.address.startswith("sqlite:"):
         try:
-            import psycopg  # noqa: F401
+            import_module("psycopg")  # now, because the user may not be able to read it
         except ImportError:
             print("the PostgreSQL driver is not installed; it is in the extra `postgresql`")
             return 1

@@ -59,7 +59,7 @@ def read_allocation(directory: Path) -> AllocationRecord | None:
     """The record in a directory, if there is one. Raises Corrupt."""
     try:
         return msgspec.json.decode((directory / RECORD).read_bytes(), type=AllocationRecord)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except msgspec.DecodeError as error:
         raise Corrupt(f"cannot read {directory / RECORD}: {error}", hint="repair the file as root") from None

@@ -19,6 +19,8 @@ from functools import cached_property, lru_cache
 from typing import Any
 
 import msgspec
+lazy import fastjsonschema
+lazy from fastjsonschema import JsonSchemaValueException
 
 from headworks.errors import Refused
 from headworks.model.records.schema_versions import converters_for
@@ -46,8 +48,6 @@ class RecordSchema:
 
     @cached_property
     def _check(self) -> Any:
-        import fastjsonschema  # imported lazily, because many topics have no schema
-
         schemes = dict.fromkeys(("http", "https", "ftp", "file", ""), _refuse_reference)
         return fastjsonschema.compile(as_draft_7(self._schema), handlers=schemes, use_default=False)
 
@@ -117,8 +117,6 @@ def schema_fault(schema: Any) -> str:
     except Refused as error:
         return error.message
     except Exception as error:  # the library raises many types; rejecting None is not a schema error
-        from fastjsonschema import JsonSchemaValueException
-
         if isinstance(error, JsonSchemaValueException):
             return ""
         return next(_unknown_types(schema, ""), f"{error}".lower() or type(error).__name__)

@@ -28,5 +28,5 @@ def _is_json(data: bytes) -> bool:
         return True
     try:
         return data[:1] in (b"{", b"[") and msgspec.json.decode(data, type=msgspec.Raw) is not None
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return False

@@ -91,7 +91,7 @@ def parse_journal(text: str) -> ReleaseJournal:
     try:
         packed = base64.b64decode(msgspec.json.decode(text, type=dict[str, str])["releases"])
         return msgspec.msgpack.decode(zlib.decompressobj().decompress(packed, DECODED_BYTES_MAX), type=ReleaseJournal)
-    except (msgspec.DecodeError, KeyError, ValueError, zlib.error):
+    except msgspec.DecodeError, KeyError, ValueError, zlib.error:
         return ReleaseJournal()
 
 

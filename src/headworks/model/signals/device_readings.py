@@ -109,7 +109,7 @@ class LatestBatch(msgspec.Struct, frozen=True, array_like=True, weakref=True):
         """Empty if `packed` is damaged."""
         try:
             values, times_ms, numbers, cadences = _unpack(self.packed)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             return []
         fields = self.keys, self.each_shape(), values, times_ms, numbers, repeat(self.stored_s)
         return list(map(LatestRecord, *fields, cadences or repeat(Cadence())))

@@ -101,6 +101,6 @@ def invalid_fields(header: str | bytes) -> list[str]:
     """The inverse of `invalid_header`; empty if it is malformed."""
     try:
         names = json.loads(header)
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return []
     return [name for name in names if isinstance(name, str)] if isinstance(names, list) else []

@@ -9,14 +9,14 @@ Used by `cli/options.py` and `system/api/supervision/requests.py`.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from headworks.errors import NotFound
 from headworks.model.label_selectors import fits_labels
 from headworks.names import app_of, never, refuse_runs, resolve_all, unit_of
-
-if TYPE_CHECKING:  # every `hw` command imports this module, and most need no specs
-    from headworks.model.specs import UnitSpec
+lazy from headworks.model.scheduling.triggers import Hours, OnStart
+lazy from headworks.model.specs import UnitSpec
+lazy from headworks.schedules.windows import is_open
 
 RUNS = frozenset({"starting", "ready", "degraded", "reloading", "stopping", "backoff", "retrying", "unknown"})
 LISTED_MAX = 10
@@ -98,9 +98,6 @@ def _verb_applies(verb: str, instance: Mapping[str, Any], unit: UnitSpec | None,
 
 def begins(unit: UnitSpec, now: float) -> bool:
     """Whether this is a service that starts with the platform. With `calendar:`, its window must be open."""
-    from headworks.model.scheduling.triggers import Hours, OnStart
-    from headworks.schedules.windows import is_open
-
     return unit.kind == "service" and any(
         isinstance(trigger, OnStart) or (isinstance(trigger, Hours) and is_open(trigger.window, now))
         for trigger in unit.triggers

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from contextlib import suppress
+lazy import ctypes  # for a Python that was built on an old system
 
 from headworks.native.process_stat import Stat
 
@@ -102,7 +103,5 @@ def exit_descriptor(pid: int) -> int | None:
         with suppress(OSError):
             return int(pidfd_open(pid))
         return None
-    import ctypes  # for a Python that was built on an old system
-
     descriptor = int(ctypes.CDLL(None).syscall(SYS_PIDFD_OPEN, pid, 0))
     return descriptor if descriptor >= 0 else None

@@ -4,6 +4,7 @@ import sys
 import time
 from functools import lru_cache
 from typing import Any
+lazy import ctypes
 
 from headworks.native import IS_LINUX
 
@@ -16,8 +17,6 @@ _TIMEX_BYTES = 512  # more than `struct timex` on any architecture
 def boot_id() -> str:
     """A UUID that changes at every reboot, and not when the clock is set."""
     if sys.platform == "darwin":
-        import ctypes
-
         value = ctypes.create_string_buffer(64)
         size = ctypes.c_size_t(len(value))
         libc = ctypes.CDLL(None, use_errno=True)
@@ -37,15 +36,11 @@ def time_since_boot_s() -> float:
 
 def is_synchronised() -> bool:
     """Whether an NTP client has told the kernel that the clock is correct. False if that is unknown."""
-    import ctypes
-
     return IS_LINUX and 0 <= int(_libc().adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))) < _TIME_ERROR
 
 
 @lru_cache(maxsize=1)
 def _libc() -> Any:
-    import ctypes
-
     return ctypes.CDLL(None)
 
 

@@ -7,12 +7,11 @@ import signal
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
+lazy import subprocess
+lazy from subprocess import Popen
 
 from headworks.native import IS_LINUX, PORTABLE_VARIABLE
-
-if TYPE_CHECKING:
-    from subprocess import Popen
 
 assert sys.platform != "win32"
 
@@ -44,8 +43,6 @@ def find_program(name: str, directory: str, path: str) -> str:
 
 def popen(argv: Sequence[str], **options: Any) -> Popen[Any]:
     """`subprocess.Popen`. The program is looked up in the PATH of `env`, or relative to `cwd`."""
-    import subprocess
-
     return subprocess.Popen(argv, **options)
 
 
@@ -66,8 +63,6 @@ class ProcessGroup:
 
 def start_detached(argv: Sequence[str], env: Mapping[str, str], log: str) -> int:
     """Start a daemon that outlives this process and its terminal, and return its PID. Raises OSError."""
-    import subprocess
-
     script = 'log=$1; shift; "$@" </dev/null >>"$log" 2>&1 & echo $!'
     try:
         pid = subprocess.check_output(

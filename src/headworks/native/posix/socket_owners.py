@@ -6,6 +6,8 @@ import sys
 from contextlib import suppress
 from typing import Any
 
+lazy import psutil
+
 assert sys.platform != "win32"
 
 MAPPED = "::ffff:"  # Java connects to IPv4 addresses from IPv6 sockets
@@ -14,8 +16,6 @@ _client_pids: set[int] = set()  # searched first, since a client opens several c
 
 def owner_of(family: int, peer: tuple[str, int], local: tuple[str, int]) -> int | None:
     """The effective UID of the process that has the peer's socket."""
-    import psutil
-
     pids = psutil.pids()
     _client_pids.intersection_update(pids)
     for pid in sorted(pids, key=lambda pid: (pid not in _client_pids, -pid)):

@@ -7,12 +7,15 @@ import signal
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING
+lazy import select
+lazy import subprocess
+lazy import termios
+lazy import threading
+lazy import tty
+lazy from subprocess import Popen
 
 assert sys.platform != "win32"
 
-if TYPE_CHECKING:
-    from subprocess import Popen
 
 HANGUP_SIGNALS: tuple[int, ...] = (
     signal.SIGHUP,
@@ -43,8 +46,6 @@ def read_input(size: int) -> bytes:
 
 def start_without_interrupts(command: list[str]) -> Popen[bytes]:
     """Start a program with pipes for stdin and stdout. It survives Ctrl-C, but keeps the terminal for its prompts."""
-    import subprocess
-
     previous = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGQUIT))
     try:
         return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -58,8 +59,6 @@ def forward_signals(forward: Callable[[str], object], resize: Callable[[], objec
     A Python handler runs only when the main thread executes bytecode. It would wait for the end of a blocking call if
     the signal arrived just before that call, or in another thread. The wakeup descriptor has no such race.
     """
-    import threading
-
     terminating = (signal.SIGINT, signal.SIGTERM, *HANGUP_SIGNALS)
     forwarded = [number for number in terminating if signal.getsignal(number) is not signal.SIG_IGN]
     read_fd, write_fd = os.pipe()
@@ -82,9 +81,6 @@ def forward_signals(forward: Callable[[str], object], resize: Callable[[], objec
 @contextmanager
 def raw_input_mode() -> Iterator[None]:
     """Turn off echo, line editing and Ctrl-C."""
-    import termios
-    import tty
-
     saved = termios.tcgetattr(0)
     tty.setraw(0, termios.TCSADRAIN)
     if not os.isatty(1):  # the rest of the pipeline writes to this terminal
@@ -110,8 +106,6 @@ def hangup_ignored() -> Iterator[None]:
 
 def wait_for_hangup(fd: int) -> bool:
     """Block until an output loses its reader. Returns False at once if the system cannot detect that."""
-    import select
-
     if sys.platform == "darwin":  # its poll rejects terminals
         return False
     poller = select.poll()

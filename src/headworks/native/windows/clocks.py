@@ -10,6 +10,8 @@ from functools import cache
 
 assert sys.platform == "win32"
 
+lazy import tzlocal
+
 from headworks.native.windows.kernel32 import function
 
 SYSTEM_TIME_OF_DAY_INFORMATION = 3
@@ -63,8 +65,6 @@ def is_synchronised() -> bool:
 def registered_zone() -> str:
     """The IANA name for the time zone in the registry, or an empty string."""
     try:
-        import tzlocal
-
         return str(tzlocal.get_localzone_name() or "")
-    except (ImportError, LookupError, OSError):
+    except ImportError, LookupError, OSError:
         return ""

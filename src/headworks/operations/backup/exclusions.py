@@ -87,7 +87,7 @@ def exclude_unused_builds(home: Path, state: State, scratch: Path, exclusions: E
             directories = list(_dependencies(app.versions / release, source_of(app, release)[0]))
             copy.built.mkdir(parents=True, exist_ok=True)
             shutil.copy(app.built / release, copy.built)
-        except (OSError, ValueError):  # without build records, the release could not be rebuilt
+        except OSError, ValueError:  # without build records, the release could not be rebuilt
             continue
         if directories:
             invalidate(copy, release)

@@ -12,6 +12,7 @@ import re
 import time
 from collections.abc import Iterator
 from pathlib import Path
+lazy import calendar
 
 from headworks.foundation import files
 from headworks.foundation.timeline import Moment
@@ -53,8 +54,6 @@ def backups_in(directory: Path, platform: str) -> list[tuple[float, Path]]:
 
 
 def _seconds(at: str) -> int:
-    import calendar
-
     try:
         return calendar.timegm(time.strptime(at, _FORMAT))
     except ValueError:  # an impossible date, such as 31 June

@@ -29,7 +29,7 @@ def _target_paths(home: Path, platform: PlatformSpec, unit: UnitSpec) -> Iterato
         return
     try:
         launch = expand(Installation(str(home.absolute()), secret=b""), platform, unit, f"{unit.full_name}#0")
-    except (Error, OSError, ValueError, LookupError):  # the stage cannot start either, which is reported
+    except Error, OSError, ValueError, LookupError:  # the stage cannot start either, which is reported
         return
     for path in filter(None, map(local_path, stage_in(launch.env).targets)):
         yield os.path.realpath(Path(launch.directory, path))

@@ -99,7 +99,7 @@ class UserFiles:
                 children = self._files.attempt(os.listdir, self._home / name) if stat.S_ISDIR(status.st_mode) else []
                 if children:
                     children = self._parquet.settle(name, children)
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 if os.path.islink(self._home / name):
                     self._report.omit(name, f"broken symlink to {os.readlink(self._home / name)}")
                 elif not name.endswith(SIDECARS):

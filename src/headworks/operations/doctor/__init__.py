@@ -13,16 +13,16 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
+
+lazy import msgspec
 
 from headworks.client import Client
 from headworks.client.boot import connect_to_boot, pid_of
 from headworks.client.responses import Condition, UnitShape
 from headworks.errors import Error
 from headworks.home import Layout
-
-if TYPE_CHECKING:
-    from headworks.model.specs import PlatformSpec
+lazy from headworks.model.specs import PlatformSpec
 
 
 class Problem(NamedTuple):
@@ -77,10 +77,6 @@ class CheckedPlatform:
     @cached_property
     def spec(self) -> PlatformSpec | None:
         """The applied configuration, if the system process responds."""
-        import msgspec
-
-        from headworks.model.specs import PlatformSpec
-
         raw = self._query_system("/v1/config?all=1").get("spec")
         return msgspec.convert(raw, PlatformSpec) if raw else None
 

@@ -18,6 +18,7 @@ from headworks.operations.doctor import (
     processes,
     units,
 )
+lazy from headworks.operations.doctor import installation, resource_limits
 
 NEED_LINUX = ("disk-holes", "path-length", "boot-copy", "under-service", "nodes", "releases", "repositories")
 CHECK_S_MAX = 20.0  # timeout of a check that was not requested by name
@@ -41,8 +42,6 @@ def all_checks() -> dict[str, Check]:
 def _linux_checks() -> list[Check]:
     if not IS_LINUX:
         return []
-    from headworks.operations.doctor import installation, resource_limits
-
     return [*installation.CHECKS, *resource_limits.CHECKS]
 
 

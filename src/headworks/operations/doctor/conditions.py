@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from headworks.client.responses import Condition
 from headworks.names import short, short_names
 from headworks.operations.doctor import CheckedPlatform, Problem
+lazy from headworks.config.certificate_conditions import certificate_conditions
 
 BROKER_CONDITIONS = ("topics:broker", "topics:listener")
 
@@ -42,8 +43,6 @@ def dead_letters(platform: CheckedPlatform) -> Iterator[Problem]:
 
 def certificates(platform: CheckedPlatform) -> Iterator[Problem]:
     """Certificates are valid and not about to expire"""
-    from headworks.config.certificate_conditions import certificate_conditions
-
     for condition in certificate_conditions(platform.home, platform.spec, time.time()):  # also for a stopped platform
         yield Problem(condition.text, condition.fix)
 

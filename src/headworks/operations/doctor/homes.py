@@ -22,6 +22,13 @@ from headworks.native.files import file_system_status
 from headworks.native.paths import permission_bits
 from headworks.native.socket_paths import PATH_BYTES_MAX
 from headworks.operations.doctor import CheckedPlatform, Problem, Remark
+lazy from headworks.client.store_file import damaged_entries, store_damage
+lazy from headworks.host import damage_list
+lazy from headworks.host.damage_list import describe_entry, entries
+lazy from headworks.host.output.sparse_files import BLOCK_BYTES, punch
+lazy from headworks.streams import address
+lazy from headworks.streams.log.reader import Reader
+lazy from headworks.streams.log.recovery.damage_search import check_topics
 
 FREE_BYTES_MIN = 256 * 1024 * 1024
 FREE_FILES_MIN = 1_000
@@ -106,8 +113,6 @@ def disk_files(platform: CheckedPlatform) -> Iterator[Problem]:
 
 def disk_holes(platform: CheckedPlatform) -> Iterator[Problem]:
     """The file system supports hole punching"""
-    from headworks.host.output.sparse_files import BLOCK_BYTES, punch
-
     with suppress(OSError), TemporaryFile(dir=platform.home) as probe:  # other checks report an unwritable home
         probe.write(bytes(2 * BLOCK_BYTES))
         probe.flush()
@@ -179,9 +184,6 @@ def boot_copy(platform: CheckedPlatform) -> Iterator[Problem]:
 
 def store(platform: CheckedPlatform) -> Iterator[Problem]:
     """The store is intact"""
-    from headworks.client.store_file import damaged_entries, store_damage
-    from headworks.host.damage_list import describe_entry, entries
-
     yield from (Problem(*damage) for damage in entries(platform.home))
     file = platform.home / Layout.STORE_FILE
     damaged = damaged_entries(platform.home)
@@ -200,8 +202,6 @@ def store(platform: CheckedPlatform) -> Iterator[Problem]:
 
 def broker_address(platform: CheckedPlatform) -> Iterator[Problem]:
     """The broker's address file is intact"""
-    from headworks.streams import address
-
     saved = address.damaged_of(platform.home)
     try:
         address.read(platform.home)
@@ -214,9 +214,6 @@ def broker_address(platform: CheckedPlatform) -> Iterator[Problem]:
 
 def journals(platform: CheckedPlatform) -> Iterator[Problem]:
     """The journals are intact"""
-    from headworks.host import damage_list
-    from headworks.streams.log.reader import Reader
-
     for directory in filter(Path.is_dir, damage_list.journals(platform.home)):
         name = damage_list.describe_journal(platform.home, directory)
         with Reader(directory) as reader:
@@ -230,8 +227,6 @@ def journals(platform: CheckedPlatform) -> Iterator[Problem]:
 
 def records(platform: CheckedPlatform) -> Iterator[Problem | Remark]:
     """Topic records are intact"""
-    from headworks.streams.log.recovery.damage_search import check_topics
-
     until = time.monotonic() + TOPICS_TIMEOUT_S
     result = check_topics(platform.home, lambda: not platform.thorough and time.monotonic() > until)
     for error in result.damaged:
@@ -275,7 +270,7 @@ def _mode(path: Path) -> int:
 def _settings(platform: CheckedPlatform) -> dict[str, Any]:
     try:
         data = json.loads((platform.home / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     return data if isinstance(data, dict) else {}
 

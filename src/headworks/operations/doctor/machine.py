@@ -8,6 +8,9 @@ import os
 import tempfile
 import warnings
 from collections.abc import Iterator
+lazy from zoneinfo import ZoneInfo
+
+lazy import google_crc32c
 
 from headworks.operations.doctor import CheckedPlatform, Problem
 
@@ -28,11 +31,9 @@ PACKAGES = (
 
 def time_zones(platform: CheckedPlatform) -> Iterator[Problem]:
     """The time zone database is installed"""
-    from zoneinfo import ZoneInfo
-
     try:
         ZoneInfo("Europe/London")
-    except (KeyError, OSError, ValueError):
+    except KeyError, OSError, ValueError:
         yield Problem(
             "the time zone database is missing, so schedules with `zone:` cannot run",
             "pip install tzdata, or apt install tzdata",
@@ -75,10 +76,10 @@ def checksums(platform: CheckedPlatform) -> Iterator[Problem]:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # the library's own warning does not explain the impact
         try:
-            import google_crc32c
+            implementation = google_crc32c.implementation
         except Exception:  # reported by `packages`
             return
-    if google_crc32c.implementation == "python":
+    if implementation == "python":
         yield Problem(
             "google-crc32c was installed without its C extension, which limits topic throughput to a few MB/s",
             "use a Python build that has a binary wheel for it (64-bit, glibc), or install it from conda-forge",

@@ -12,7 +12,6 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from headworks.client import name_of
@@ -27,10 +26,12 @@ from headworks.names import short, unit_of
 from headworks.operations.applied_files import layers_of
 from headworks.operations.doctor import CheckedPlatform, Problem
 from headworks.operations.listener import state_phrase
-
-if TYPE_CHECKING:
-    from headworks.config import Launch
-    from headworks.model.specs import Probe, UnitSpec
+lazy from headworks.config import Checks, Launch, RunFacts, expand_unit, load
+lazy from headworks.config.building.host_checks import closed_to
+lazy from headworks.config.planning import with_current_defaults
+lazy from headworks.config.run_environment import ProgramFinder, user_path
+lazy from headworks.model.digests import config_digest
+lazy from headworks.model.specs import Probe, UnitSpec
 
 RESTARTS_MANY = 5
 FILES_S_MAX = 3.0  # for one unit's directory, program and `${file:…}` references
@@ -59,10 +60,6 @@ def restarts(platform: CheckedPlatform) -> Iterator[Problem]:
 
 def configuration(platform: CheckedPlatform) -> Iterator[Problem]:
     """The configuration file is valid and applied"""
-    from headworks.config import Checks, load
-    from headworks.config.planning import with_current_defaults
-    from headworks.model.digests import config_digest
-
     if platform.spec is None or not platform.spec.root:
         return
     layers = layers_of(platform.home, platform.spec.digest) or [str(Path(platform.spec.root, "platform.yaml"))]
@@ -118,8 +115,6 @@ def variables(platform: CheckedPlatform) -> Iterator[Problem]:
 
 def other_users(platform: CheckedPlatform) -> Iterator[Problem]:
     """Units that run as other users can reach the platform"""
-    from headworks.config.building.host_checks import closed_to
-
     for unit in platform.spec.units.values() if platform.spec is not None else ():
         if unit.user and (closed := closed_to(unit.user, platform.home / Layout.RUNTIME)):
             text = f"{short(unit.full_name)} runs as {unit.user}, who cannot access {closed}"
@@ -173,9 +168,6 @@ def _unreachable(host: str, port: int) -> str:
 @lru_cache(maxsize=1)
 def _launches(platform: CheckedPlatform) -> list[tuple[str, Launch | Error]]:
     """The launch parameters of each unit's next run, or the error that prevents it."""
-    from headworks.config import RunFacts, expand_unit
-    from headworks.config.run_environment import ProgramFinder
-
     spec = platform.spec
     if spec is None:
         return []
@@ -201,8 +193,6 @@ def _interpreter_dir() -> str:
 
 def _path(platform: CheckedPlatform) -> str:
     """The PATH of the user who started the platform."""
-    from headworks.config.run_environment import user_path
-
     with suppress(OSError, ValueError, KeyError):
         settings = json.loads((platform.home / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))
         return user_path(settings["system"]["env"]["PATH"])

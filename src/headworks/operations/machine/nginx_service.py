@@ -10,6 +10,7 @@ import re
 import time
 from contextlib import suppress
 from pathlib import Path
+lazy import pwd  # the help of the command loads this module on every system
 
 from headworks.client import Client
 from headworks.errors import Conflict, Denied, Error, Refused
@@ -177,8 +178,6 @@ def _write(file: Path, text: str) -> bool:
 
 def unit_file(program: str) -> str:
     """The systemd unit file for nginx."""
-    import pwd  # the help of the command loads this module on every system
-
     names = {entry.pw_name for entry in pwd.getpwall()}
     return f"""\
 # Written by `hw install-nginx`; calling it again writes it again.

@@ -23,6 +23,7 @@ import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
+lazy import sys
 
 from headworks.client.find_home import command, not_running, shown_name
 from headworks.errors import NotFound, Refused
@@ -37,6 +38,7 @@ from headworks.host.systemd import by_hand, missing_variable, systemctl, units_d
 from headworks.native.accounts import Account, effective_uid
 from headworks.operations.listener import Reporter
 from headworks.operations.platform_start import system_argv
+lazy from headworks.host.boot_process import boot_argv, install_boot, preserved_environment, saved_env
 
 # These start before the platform and stop after it.
 DATABASES = ("postgresql", "pgbouncer", "mariadb", "mysql", "redis-server")
@@ -47,8 +49,6 @@ SYSTEM_UID_MAX = 999  # logind leaves the shared memory of these users alone
 
 def unit_file_of(home: Path) -> str:
     """The unit file that `install` writes for this home."""
-    from headworks.host.boot_process import boot_argv
-
     user = _service_user(home)
     argv = boot_argv(home) if (home / Layout.BOOT_SETTINGS).exists() else _expected_argv(home)
     return unit_file(shown_name(home), argv, root=effective_uid() == 0, user=user.pw_name if user else "", home=home)
@@ -69,8 +69,6 @@ def _unit_path(home: Path) -> Path:
 
 def install(report: Reporter, home: Path) -> None:
     """Write and enable the service, without starting it."""
-    from headworks.host.boot_process import install_boot, preserved_environment, saved_env
-
     if not home.exists():
         raise Refused(f"cannot install a service: no platform exists in {home}", hint=not_running(home).hint)
     path, user = _unit_path(home), _service_user(home)
@@ -113,8 +111,6 @@ def linger_warning(user: Account) -> str:
 
 def _expected_argv(home: Path) -> list[str]:
     """The value that `boot_argv` will return once the home is installed."""
-    import sys
-
     interpreter = getattr(sys, "_base_executable", None) or sys.executable
     return [interpreter, "-I", "-S", "-X", "utf8", str(home / Layout.BOOT_CODE), str(home)]
 

@@ -172,5 +172,5 @@ def _output(command: list[str], env: Mapping[str, str]) -> str:
         return subprocess.run(
             command, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=SSH_S_MAX, check=True
         ).stdout
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""

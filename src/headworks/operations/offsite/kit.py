@@ -32,6 +32,9 @@ from headworks.operations.offsite.attachments import Attachments, collect
 from headworks.operations.offsite.restic import KEY_HINT, Restic
 from headworks.portability import require_linux
 from headworks.system.runs import spawn_request
+lazy from headworks.config.recipes.programs import find_on_machine, programs_of
+lazy from headworks.config.recipes.recipe import SHIPPED
+lazy from headworks.operations.services.packages import install
 
 SCHEMA = "hw.recovery-kit/1"
 KIT_BYTES_MAX = 8 << 20
@@ -175,10 +178,6 @@ def read_kit(file: Path) -> Kit | None:
 @contextmanager
 def restic_for(kit: Kit, output: Callable[[str], None]) -> Iterator[Restic]:
     """restic on a machine without a home. Its cache, and the program if it must be downloaded, are temporary."""
-    from headworks.config.recipes.programs import find_on_machine, programs_of
-    from headworks.config.recipes.recipe import SHIPPED
-    from headworks.operations.services.packages import install
-
     programs, path = programs_of(SHIPPED / RECIPE), os.environ.get("PATH", os.defpath)
     # /tmp may be in RAM.
     temp_root = os.environ.get("TMPDIR") or ("/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp")

@@ -26,6 +26,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
+lazy import fcntl  # `hw restore` loads this module on every system
 
 import headworks
 from headworks.errors import Error, Unavailable
@@ -74,8 +75,6 @@ def _enter(home: Path, copy: Path, spec: UnitSpec) -> None:
     for name, text in (("setgroups", "deny"), ("uid_map", f"{uid} {uid} 1"), ("gid_map", f"{gid} {gid} 1")) * bool(uid):
         Path("/proc/self", name).write_text(text)
     with socket.socket() as control:
-        import fcntl  # `hw restore` loads this module on every system
-
         fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
     mount("none", "/", "", MS_REC | MS_PRIVATE)
     code = (sys.prefix, sys.base_prefix, str(Path(headworks.__file__).parents[1]), *map(_prefix_of, spec.program_dirs))

@@ -129,7 +129,7 @@ def _prepared_release(client: Client, app: str, commit: str) -> CompleteRelease 
     file = Path(PREPARED, commit)
     try:
         record = msgspec.json.decode(file.read_bytes(), type=PreparedCommit)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
     path = AppFolder(client.home.absolute(), app).versions / record.release.name
     if record.identity is None:

@@ -266,7 +266,7 @@ class _ClusterUpdate:
             relay.start()
             try:
                 child.wait(self._remaining_s())
-            except (subprocess.TimeoutExpired, Error):
+            except subprocess.TimeoutExpired, Error:
                 child.kill()
                 raise _timed_out() from None
             relay.join()

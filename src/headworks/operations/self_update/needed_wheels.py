@@ -33,7 +33,7 @@ def needed_wheels(wheels: Collection[Path], node: NodePackages, added_extras: It
             required = {pair for wheel in by_name.get(name, ()) for pair in _required_by(wheel, extra)}
             pending += required - reached
             reached |= required
-    except (OSError, ValueError, zipfile.BadZipFile):
+    except OSError, ValueError, zipfile.BadZipFile:
         return sorted(wheels)
     return sorted(
         wheel

@@ -153,7 +153,7 @@ def link_package(package: metadata.Distribution, environment: Path, packages: Pa
             target.parent.mkdir(parents=True, exist_ok=True)
             try:
                 os.link(source, target)
-            except (PermissionError, OSError):  # on another file system, or owned by another user
+            except PermissionError, OSError:  # on another file system, or owned by another user
                 shutil.copy2(source, target)
 
 

@@ -76,7 +76,7 @@ def rejected_settings(home: Path, python: str) -> list[str]:
             argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=READY_TIMEOUT_S, check=False
         )
         errors = json.loads(result.stdout).get("mistakes", [])
-    except (OSError, ValueError, subprocess.TimeoutExpired):
+    except OSError, ValueError, subprocess.TimeoutExpired:
         return []
     return [f"{error['file']}:{error['line']}: {error['message']}" for error in errors]
 

@@ -19,14 +19,13 @@ from headworks.model.keys import OUTBOX, RESERVED_PREFIXES
 from headworks.model.state import State
 from headworks.store.sqlite.backup import SqliteSnapshot
 from headworks.system.loop.large_entries import CHUNK_BYTES, Chunks
+lazy from headworks.config.schema.field_lookup import keys_by_spec_field
 
 OWNERS_SHOWN_MAX = 5
 
 
 def rollback_warnings(home: Path, version: str) -> list[str]:
     """Return a warning for the settings that prevent a rollback to `version`, and one for those that it ignores."""
-    from headworks.config.schema.field_lookup import keys_by_spec_field
-
     state = _stored_state(home)
     keys = keys_by_spec_field()
     keys |= {f"{struct}.edition": "version" for struct in ("PlatformSpec", "StageSpec", "TopicSchema")}
@@ -65,5 +64,5 @@ def _stored_state(home: Path) -> State:
             entries = [entry for prefix in RESERVED_PREFIXES for entry in snapshot.entries(prefix)]
         joined = Chunks(CHUNK_BYTES).read(entries)
         return decode_state((key, value) for key, value in joined if not key.startswith(f"{OUTBOX}/"))
-    except (Error, LookupError, ValueError):
+    except Error, LookupError, ValueError:
         return State()

@@ -25,6 +25,7 @@ from headworks.foundation import files
 from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.foundation.sizes import size
 from headworks.operations.services.tested_versions import with_tested_versions
+lazy from headworks.foundation.http_session import open_url
 
 SOURCE_VARIABLE = "HEADWORKS_PACKAGES"
 DEFAULT_CHANNEL = "https://conda.anaconda.org/conda-forge"
@@ -80,7 +81,7 @@ class CondaChannel:
         output = self._create(self._scratch / "unused", [*options, *packages], variables)
         try:
             records: list[PackageRecord] = json.loads(output)["actions"]["LINK"]
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             raise Unavailable(_explanation(output, ""), hint="check the package names") from None
         return records
 
@@ -204,8 +205,6 @@ def failure_reason(error: Exception) -> str:
 
 @contextmanager
 def _reader(url: str, outbound: Outbound) -> Iterator[Callable[[int], bytes]]:
-    from headworks.foundation.http_session import open_url  # slow to import
-
     if url.startswith("file:"):
         with open(unquote_to_bytes(urlsplit(url).path), "rb") as file:
             yield file.read
@@ -254,6 +253,6 @@ def _explanation(stdout: str, stderr: str) -> str:
         if problems := report.get("solver_problems"):
             return f"{_NO_MATCH} ({problems[0]})"
         text = "; ".join(entry["message"] for entry in report["log_history"])
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         text = ""
     return " ".join((text or stderr or stdout).split())[-EXCERPT_CHARACTERS_MAX:] or "micromamba failed"

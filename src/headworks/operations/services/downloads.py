@@ -3,30 +3,30 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from headworks.client import Answer
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.operations.listener import Reporter
-
-if TYPE_CHECKING:
-    from headworks.config import Loaded
-    from headworks.config.recipes.pins import PinnedPrograms
+lazy from headworks.client.store_file import stored_units
+lazy from headworks.config import Loaded
+lazy from headworks.config.needed_extras import platform_extras, unit_extras
+lazy from headworks.config.recipes.pins import PinnedPrograms, read_pins
+lazy from headworks.operations.extra_packages import install_extras
+lazy from headworks.operations.images import pull_images
+lazy from headworks.operations.proxy_setup import NGINX_PACKAGES, ensure_nginx, has_nginx, uses_proxy
+lazy from headworks.operations.services import conda, maven
+lazy from headworks.operations.services.packages import install_pinned
 
 
 def planned_downloads(home: Path, loaded: Loaded) -> list[Answer]:
     """The downloads that applying this configuration requires. Makes no network request."""
-    from headworks.operations.proxy_setup import NGINX_PACKAGES, has_nginx, uses_proxy
-
     services = _missing_programs(home, loaded).items()
     missing = [(name, programs.packages) for name, programs in services if not programs.has_packages(home)]
     if uses_proxy(loaded.spec.units.values()) and not has_nginx(home):
         missing.append(("proxy", NGINX_PACKAGES))
     if not missing and not services:
         return []
-    from headworks.operations.services import conda, maven
-
     rows = [(name, list(packages), conda.configured_source()) for name, packages in missing]
     for name, programs in services:
         if not programs.has_jars(home):
@@ -41,22 +41,13 @@ def download_lines(downloads: list[Answer]) -> list[str]:
 
 def install_programs(report: Reporter, home: Path, loaded: Loaded) -> None:
     """Perform the planned downloads, install extras, and pull container images."""
-    from headworks.config.needed_extras import platform_extras
-    from headworks.operations.proxy_setup import ensure_nginx, uses_proxy
-
     if needed := platform_extras(loaded.spec):
-        from headworks.operations.extra_packages import install_extras
-
         install_extras(report, home, needed)
     if any(unit.container for unit in loaded.spec.units.values()):
-        from headworks.operations.images import pull_images
-
         pull_images(str(home.absolute()), loaded.spec.units.values(), report)
     if uses_proxy(loaded.spec.units.values()):
         ensure_nginx(home, report)
     if missing := _missing_programs(home, loaded):
-        from headworks.config.recipes.pins import read_pins
-
         existing = read_pins(home)
         # Services may share an environment, whose version must suit those that already have data.
         for name in sorted(missing, key=lambda name: name not in existing):
@@ -67,8 +58,6 @@ def reinstall_nginx(report: Reporter, home: Path) -> None:
     """Install nginx if the home needs it. A failure is only a warning."""
     try:
         if (home / Layout.PROXY_USED).exists():
-            from headworks.operations.proxy_setup import ensure_nginx
-
             ensure_nginx(home, report)
     except Error as error:
         report(f"warning: nginx is missing, which `proxy:` requires\n{error}", "yellow")
@@ -76,10 +65,6 @@ def reinstall_nginx(report: Reporter, home: Path) -> None:
 
 def reinstall_extras(report: Reporter, home: Path) -> None:
     """Install the extras of the stored units. A failure is only a warning."""
-    from headworks.client.store_file import stored_units
-    from headworks.config.needed_extras import unit_extras
-    from headworks.operations.extra_packages import install_extras
-
     try:
         install_extras(report, home, unit_extras(stored_units(home)))
     except Error as error:
@@ -92,8 +77,6 @@ def reinstall_programs(report: Reporter, home: Path) -> None:
     reinstall_extras(report, home)
     if not (home / Layout.SERVICE_PINS).is_dir():
         return
-    from headworks.config.recipes.pins import read_pins
-
     try:
         pins = read_pins(home)
     except Error as error:
@@ -115,6 +98,4 @@ def _missing_programs(home: Path, loaded: Loaded) -> dict[str, PinnedPrograms]:
 
 
 def _install(report: Reporter, home: Path, programs: PinnedPrograms, *, is_new: bool = False) -> None:
-    from headworks.operations.services.packages import install_pinned
-
     install_pinned(home, programs, report, is_new=is_new)

@@ -28,6 +28,7 @@ from headworks.model.cluster.replication import Definition, ReplicaMember
 from headworks.nodes import identity
 from headworks.operations.extra_packages import install_extras
 from headworks.operations.services import packages, removal
+lazy from headworks.operations.images import pull_images
 
 
 def prepare(home: Path, definition: Definition, member: ReplicaMember) -> None:
@@ -47,8 +48,6 @@ def prepare(home: Path, definition: Definition, member: ReplicaMember) -> None:
     if not pin.programs.is_installed(home):
         packages.install_pinned(home, pin.programs, lambda *_: None)
     if any(unit.container for unit in loaded.spec.units.values()):
-        from headworks.operations.images import pull_images
-
         pull_images(str(home), loaded.spec.units.values(), lambda *_: None)
     if old is not None and old.member != pin.member and (old.member or not definition.is_origin(member)):
         _set_data_aside(home, name)

@@ -14,6 +14,8 @@ from headworks.model.recipes.provisions import PLACEHOLDERS, Client, Provision
 from headworks.model.releases.releases import OF_FILES, OF_PLATFORM
 from headworks.model.specs import UnitSpec
 from headworks.names import app_of, short
+lazy from headworks.operations.backup.writing import stored_state
+lazy from headworks.operations.services.databases import Databases
 
 
 def empty_databases(home: Path, applied: bindings.Units, new: Collection[UnitSpec]) -> Iterator[str]:
@@ -54,9 +56,6 @@ def _separates_apps(provision: Provision) -> bool:
 
 def _with_data(home: Path, service: str) -> set[str]:
     """Ask the server if possible. Otherwise assume that each app with a password has data."""
-    from headworks.operations.backup.writing import stored_state
-    from headworks.operations.services.databases import Databases
-
     with suppress(Error, OSError):
         return set(Databases(home, stored_state(home), service).with_data())
     secrets = (secret.split(".") for secret in SecretFiles(home).names())

@@ -23,6 +23,9 @@ from headworks.model.cluster.replication import Definition, ServiceHealth
 from headworks.model.recipes import provisions
 from headworks.nodes import topic_location
 from headworks.operations.services import conda, maven
+lazy from headworks.config import Checks, ConfigError, load
+lazy from headworks.config.recipes.recipe import is_shipped
+lazy from headworks.config.recipes.replication import new_definition
 
 REQUEST_TIMEOUT_S = 180.0
 POLL_S = 1.0
@@ -94,9 +97,6 @@ def recovery_source(client: Client, old: Definition, node: str, *, empty: bool) 
 
 def recovered(client: Client, old: Definition, node: str, *, empty: bool) -> Definition:
     """The definition with a single member on `node`, which keeps its data unless `empty`. Submit it with `force`."""
-    from headworks.config.recipes.recipe import is_shipped
-    from headworks.config.recipes.replication import new_definition
-
     is_outdated = is_shipped(old.recipe) and not old.provision.recover
     checks: dict[str, Any] = {"upgrades": {old.name: old.version}} if is_outdated else {}
     renewed = {member.node for member in old.members if empty or member.node != node}
@@ -222,8 +222,6 @@ def _require_definition(client: Client, name: str) -> Definition:
 
 
 def _load(client: Client, name: str, settings: str, **checks: Any) -> Definition:
-    from headworks.config import Checks, ConfigError, load
-
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory, "platform.yaml")
         file.write_text(f"platform: cluster\nservices:\n  {json.dumps(name)}: {settings}\n", encoding="utf-8")

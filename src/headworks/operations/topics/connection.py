@@ -6,16 +6,19 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import cast
+lazy import socket
 
 from headworks.client import Client
 from headworks.client.responses import Topics
 from headworks.errors import Error, NotFound, Unavailable
 from headworks.home import Layout
-
-if TYPE_CHECKING:
-    from headworks.streams.client.interface import KafkaClient
-
+lazy from headworks.config.cluster_connection import connection_of
+lazy from headworks.nodes import topic_location
+lazy from headworks.streams.address import read
+lazy from headworks.streams.broker.journal_topics import is_reserved
+lazy from headworks.streams.client.connect import connect
+lazy from headworks.streams.client.interface import KafkaClient
 
 START_TIMEOUT_S = 60.0  # for the broker's first start on a busy machine
 CONNECT_TIMEOUT_S = 5.0
@@ -28,18 +31,12 @@ def connected(client: Client, *, shared: bool = False) -> Iterator[tuple[KafkaCl
 
     With `shared`, connect to the cluster's topics even if this node has its own.
     """
-    from headworks.config.cluster_connection import connection_of
-    from headworks.streams.client.connect import connect
-
     home = client.home
     try:
         topics_info = client.at_once().fetch(Topics, "POST", "/v1/topics", timeout_s=START_TIMEOUT_S)
     except Unavailable as error:
         if error.code == "no_broker":
             raise
-        from headworks.nodes import topic_location
-        from headworks.streams.address import read
-
         address = read(home)  # the broker outlives the system process
         if address is not None and _is_listening(address.host, address.port):
             location = topic_location.read(home)
@@ -69,8 +66,6 @@ def connected(client: Client, *, shared: bool = False) -> Iterator[tuple[KafkaCl
 
 def shared_topics_node(home: Path) -> str:
     """The node with the shared topics, if unprefixed names refer to this node's own topics; otherwise empty."""
-    from headworks.nodes import topic_location
-
     location = topic_location.read(home)
     return (location.node or "another node") if location.shared_address and not _is_in_moving_unit(home) else ""
 
@@ -83,8 +78,6 @@ def _is_in_moving_unit(home: Path) -> bool:
 
 def _shared_topics_info(home: Path, topics_info: Topics) -> Topics:
     """Adapt `hw.topics/1` to the shared topics, to which this node's declarations do not normally apply."""
-    from headworks.nodes import topic_location
-
     location = topic_location.read(home)
     if not location.shared_address or not topics_info["engine"].startswith("embedded"):
         return topics_info
@@ -105,14 +98,10 @@ def _wait_for_link(cluster: KafkaClient, topics_info: Topics) -> None:
 
 
 def _is_journal(name: str) -> bool:
-    from headworks.streams.broker.journal_topics import is_reserved
-
     return is_reserved(name)
 
 
 def _is_listening(host: str, port: int) -> bool:
-    import socket
-
     try:
         with socket.create_connection((host, port), CONNECT_TIMEOUT_S):
             return True

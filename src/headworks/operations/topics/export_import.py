@@ -40,6 +40,7 @@ from headworks.streams.client.interface import END, START, KafkaClient, StoredBa
 from headworks.streams.client.topic_lookup import partitions_of
 from headworks.streams.log.producer_state import TRANSACTIONAL
 from headworks.streams.log.record_batch import CRC_FROM, BatchHeader, Record, fault, pack, read_header, seal, unpack
+lazy from headworks.config.building.topics import is_reserved
 
 ABOUT, SCHEMA = "topic.json", "hw.topic.export/1"
 _CRC, _ATTRIBUTES, _PRODUCER = struct.Struct(">I"), struct.Struct(">h"), struct.Struct(">qhi")
@@ -151,7 +152,7 @@ def read_files(
         except Unavailable as error:
             message = f"cannot import all of {directory} to {name} ({error.message})"
             raise Unavailable(message, hint=_RESUME_HINT, code=error.code) from error
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             report(f"{directory} was only partly imported into {name}; {_RESUME_HINT}")
             raise
     before = sum(ends.values()) - sum(starts.values())
@@ -216,8 +217,6 @@ def _count_imported(cluster: KafkaClient, directory: Path, partition: TopicParti
         if _match(cluster, directory, partition, (first_offset, start, end))
     ]
     if len(counts) != 1:
-        from headworks.config.building.topics import is_reserved
-
         or_empty = f", or delete this topic's records: hw topic empty {partition[0]} --yes"
         raise Conflict(
             f"cannot import {directory}: {partition[0]} already contains other records",

@@ -19,6 +19,9 @@ from headworks.model.stage.commands import Acknowledge, RepairRelease, ReplaySou
 from headworks.names import split_app, split_node, unit_of
 from headworks.operations.listener import Reporter
 from headworks.operations.platform_zone import zone_of
+lazy from headworks.operations.recompute import procedure, repair
+lazy from headworks.operations.recompute.chain import Order
+lazy from headworks.operations.topics.stage_replay import move_positions
 
 PATH = "/v1/stages/commands"
 RESPONSE_S = 3660.0
@@ -61,10 +64,6 @@ def _run_here(client: Client, command: StageCommand, report: Reporter) -> Answer
     """The operations are imported late, because they load the runtime of stages."""
     if isinstance(command, Acknowledge):
         return client.call("DELETE", "/v1/stages/incidents", stage=command.stage)
-
-    from headworks.operations.recompute import procedure, repair
-    from headworks.operations.recompute.chain import Order
-    from headworks.operations.topics.stage_replay import move_positions
 
     def show(text: str) -> None:
         report(text, "")

@@ -13,6 +13,11 @@ from datetime import datetime
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any, NamedTuple
+lazy from ipaddress import IPv4Address
+
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+lazy from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 TIMEOUT_S = 10.0
 RETRY_S = 0.5
@@ -84,12 +89,6 @@ def _enable_authentication() -> None:
 
 def _write_peer_certificate() -> None:
     """Peer ports have no passwords, and any local user can reach them. All members derive the same TLS key."""
-    from ipaddress import IPv4Address
-
-    from cryptography import x509
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-
     key = Ed25519PrivateKey.from_private_bytes(hashlib.sha256(f"etcd peer {os.environ['PASSWORD']}".encode()).digest())
     name = x509.Name.from_rfc4514_string("CN=etcd peer")
     certificate = (

@@ -167,7 +167,7 @@ def is_drained() -> bool:
     try:
         seen = json.loads(Path(os.environ["PLATFORM_HOME"], "runtime/node/members.json").read_bytes())
         return bool(seen[node]["member"].get("draining"))
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return False
 
 
@@ -271,7 +271,7 @@ class Lease:
 def vrrp_wakeups() -> str:
     try:
         return process_status(int(read("vrrp.pid")))["voluntary_ctxt_switches"]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

@@ -22,6 +22,8 @@ from pathlib import Path
 from typing import Any, NoReturn
 from urllib.parse import urlsplit
 
+lazy from patroni.dcs import get_dcs
+
 HERE, PGDATA = Path(__file__).parent, Path(os.environ["PGDATA"])
 JOINED = PGDATA.parent / "patroni-password"  # exists while Patroni manages the data
 MEMBERS = [line.split() for line in os.environ["MEMBERS"].splitlines()]
@@ -197,8 +199,6 @@ def run(*options: str) -> None:
         _refuse(
             "a restored member may lack commits; run `hw service replace`, or `hw service recover` if most are lost"
         )
-    from patroni.dcs import get_dcs
-
     settings = _shared_settings(options)
     store: Any = get_dcs(settings | _configuration(""))
     _save_password(password := _join(store, options))
@@ -266,7 +266,7 @@ def _is_primary(*, default: bool) -> bool:
         return _request("/primary")[0] == 200
     except ConnectionRefusedError:
         return False
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return default
 
 
@@ -322,7 +322,7 @@ def health() -> None:
         _request("/liveness")  # its status would also report a slow store
     except TimeoutError:
         sys.exit("Patroni does not respond")
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return
 
 

@@ -79,7 +79,7 @@ class LatestCalls:
         key, field, age = (literal[1:-1].replace("''", "'") for literal in match.groups())
         try:
             age_ms_max = round(duration(age) * 1000)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             self.problem = f"'{age[:20]}' is not a duration; write {_FORM}"
             return None
         if not all(0 < len(name) <= NAME_CHARS_MAX and name.isprintable() for name in (key, field)):
@@ -123,7 +123,7 @@ def key_filter(sql: str) -> Callable[[bytes | None], bool]:
     def may_pass(key: bytes | None) -> bool:
         try:
             results = database.execute(statement, [None if key is None else key.decode()]).fetchone()
-        except (sqlite3.Error, UnicodeDecodeError):
+        except sqlite3.Error, UnicodeDecodeError:
             return True
         return condition.holds(unknown | {index for index, result in zip(tests, results, strict=True) if result})
 

@@ -343,7 +343,7 @@ def milliseconds(value: Any, zone: tzinfo = UTC, near_ms: int = 0) -> int:
             seconds = seconds_of(float(value) if isinstance(value, Decimal) else value)
         if 0 <= seconds < SECONDS_MAX:
             return round(seconds * 1000)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         pass
     hint = "use a Unix timestamp or a string such as 2026-01-31T12:00:00Z"
     raise Refused(f"cannot use {value!r} as the `time` of a record", hint=hint)

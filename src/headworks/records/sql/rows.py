@@ -100,7 +100,7 @@ def texts_or_bytes(items: Sequence[Any]) -> list[Any]:
     """`text_or_bytes` of each item."""
     try:
         return list(map(bytes.decode, items))
-    except (TypeError, UnicodeDecodeError):
+    except TypeError, UnicodeDecodeError:
         return list(map(text_or_bytes, items))
 
 

@@ -128,7 +128,7 @@ def compiles(database: sqlite3.Connection, statement: str, parameter_count: int)
     """Whether SQLite accepts a statement."""
     try:
         database.execute(f"explain {statement}", (None,) * parameter_count).close()
-    except (sqlite3.Error, ValueError):
+    except sqlite3.Error, ValueError:
         return False
     return True
 

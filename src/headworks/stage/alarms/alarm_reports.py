@@ -78,7 +78,7 @@ class AlarmReports:
         report = AlarmReport(rule.alarm_details(), tuple(self._retired), [*unreported, *current])
         try:
             response = msgspec.json.decode(self._post(msgspec.json.encode(report)), type=KeysToRetire)
-        except (OSError, Error):
+        except OSError, Error:
             self._has_failed = True
         else:
             self.retiring = response.keys

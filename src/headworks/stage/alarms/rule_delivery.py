@@ -390,7 +390,7 @@ class RuleDelivery(StatefulDelivery):
         self._start = self._start or self._new_start()
         try:
             current = self._start.current(self._topic_target.client)
-        except (Error, OSError):
+        except Error, OSError:
             return None
         snapshot = self._start.snapshot
         self._topic_source.once(snapshot, lambda: snapshot)  # keeps it for the other rules of this round

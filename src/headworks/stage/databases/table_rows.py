@@ -487,7 +487,7 @@ def _array_key(data: bytes | None) -> list[Any] | None:
     """The elements of a composite key in the notation of table sources."""
     try:
         return _decode_array(without_schema_id(data or b""))
-    except (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError):
+    except msgspec.DecodeError, ValueError, ArithmeticError, RecursionError:
         return None
 
 

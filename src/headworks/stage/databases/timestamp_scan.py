@@ -109,7 +109,7 @@ class TimestampScan:
                     bound = re.sub("[ T]", "T" if sample[10:11] == "T" else " ", value, count=1)
                 elif sample is not None:
                     bound = msgspec.json.decode(value, type=int | float)
-            except (ValueError, msgspec.DecodeError):
+            except ValueError, msgspec.DecodeError:
                 raise Refused(f"cannot read {self.table.name} from {value!r}: expected a value like {sample}") from None
         return self._after_all(self._not_future & self.table.compare("<", (bound,)))
 

@@ -94,7 +94,7 @@ class _CheckedSession(Session[AddressT]):
     async def _stop_reason(self, device: Device) -> str | None:
         try:
             return await self._session.stop_reason()
-        except (OSError, EOFError):
+        except OSError, EOFError:
             if self._support.has_reported:
                 raise
         async with asyncio.timeout(device.timeout_s):

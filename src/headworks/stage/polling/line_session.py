@@ -39,7 +39,7 @@ class LineSession:
             if self._session is not None:
                 try:
                     return await self._read(self._session, device, points)
-                except (ConnectionError, EOFError):  # many devices close idle connections
+                except ConnectionError, EOFError:  # many devices close idle connections
                     await self.close()
             return await self._read(await self.connected(), device, points)
         except DeviceUnavailable:

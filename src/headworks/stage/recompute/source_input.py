@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.history.archives import corrected_periods, directory_history
@@ -22,9 +21,7 @@ from headworks.stage.recompute.ranges import NEVER_MS, TimeRange
 from headworks.stage.recompute.topic_snapshot import TopicSnapshot
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
-
-if TYPE_CHECKING:  # it needs an extra
-    from headworks.history.snapshot import ArchiveSnapshot
+lazy from headworks.history.snapshot import ArchiveSnapshot
 
 
 class SourceInput:

@@ -29,7 +29,7 @@ def compare_sums(stored: Mapping[str, float], results: Iterable[list[Record]]) -
                 if value is not None and has_room and (is_number or column in stored):
                     try:
                         sums[column] = sums.get(column, 0.0) + float(value)
-                    except (ValueError, TypeError, OverflowError):
+                    except ValueError, TypeError, OverflowError:
                         continue
     names = (name for name in {**stored, **sums} if name not in METADATA_COLUMNS)
     return [ColumnSum(name, _finite(stored.get(name)), _finite(sums.get(name))) for name in names]
@@ -38,7 +38,7 @@ def compare_sums(stored: Mapping[str, float], results: Iterable[list[Record]]) -
 def _fields(record: Record) -> dict[str, Any]:
     try:
         return _decode(record.value or b"")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
 
 

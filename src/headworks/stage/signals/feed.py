@@ -245,7 +245,7 @@ class DeviceFeed:
         try:
             with closing(self._connect()) as client:
                 records = written_since(client, self._template.topic, mark, shape_in)
-        except (Denied, NotFound):  # an edge node may not read a shared topic
+        except Denied, NotFound:  # an edge node may not read a shared topic
             records = []
         except Error:
             return
@@ -299,7 +299,7 @@ class DeviceFeed:
         body = msgspec.msgpack.encode((update, batches) if batches else update)
         try:
             response = call_once(endpoint, "POST", PATH, body, TIMEOUT_S)
-        except (Error, OSError):
+        except Error, OSError:
             self._may_send_batches = False
             self._retry_at = self._clock() + RETRY_S
             return

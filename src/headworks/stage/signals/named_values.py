@@ -40,5 +40,5 @@ def _within_limits(value: Scalar) -> Scalar:
 def _encode(message: Any) -> bytes:
     try:
         return msgspec.json.encode(message)
-    except (TypeError, UnicodeEncodeError):  # a subclass of a built-in type, or a lone surrogate
+    except TypeError, UnicodeEncodeError:  # a subclass of a built-in type, or a lone surrogate
         return encode_json(message)

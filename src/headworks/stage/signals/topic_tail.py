@@ -26,7 +26,7 @@ def shape_of(_key: bytes | None, value: bytes) -> int:
     """See `LatestRecord.shape`."""
     try:
         return zlib.crc32(",".join(_decode_fields(value)).encode())
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return 0
 
 
@@ -35,7 +35,7 @@ def shapes_of(values: Sequence[bytes]) -> list[int]:
     try:
         names = list(map(",".join, map(_decode_fields, values)))
         shapes = {text: zlib.crc32(text.encode()) for text in set(names)}
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return [shape_of(None, value) for value in values]
     return list(map(shapes.__getitem__, names))
 

@@ -95,7 +95,7 @@ class AvroDecoder:
     def _load_for_key(self, path: str) -> _Schema | None:
         try:
             return self._load(path)
-        except (NotFound, Refused):
+        except NotFound, Refused:
             return None
 
     def _load(self, path: str) -> _Schema | None:

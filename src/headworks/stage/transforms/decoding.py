@@ -19,6 +19,7 @@ from headworks.records.typed_records import CACHED_HEADERS_MAX, parse_types, raw
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.unit.topics import Topics
+lazy from headworks.stage.transforms.avro import AvroDecoder
 
 REGISTRY_VARIABLE = "AVRO_REGISTRY_URL"
 
@@ -44,11 +45,10 @@ def avro_decoder(environment: Mapping[str, str]) -> Callable[[Record], Record] |
     if not url.startswith(("http://", "https://")):
         raise Refused(f"cannot use {REGISTRY_VARIABLE}: it is not an HTTP URL", hint="use http://HOST:PORT")
     try:
-        from headworks.stage.transforms.avro import AvroDecoder
+        return AvroDecoder(url).decode
     except ImportError as error:
         message = "cannot decode Avro: the package fastavro is not installed"
         raise Refused(message, hint=installer.install_command("avro"), code="missing_package") from error
-    return AvroDecoder(url).decode
 
 
 def target_types(route: Route) -> FieldTypes:

@@ -52,7 +52,7 @@ class Converter:
             if self._null_texts and self._is_null_marker(value):
                 return None
             return self._converted(value, near_ms)
-        except (ValueError, ArithmeticError, Refused):
+        except ValueError, ArithmeticError, Refused:
             name = name or self.rule.name
             expected = "a time" if self._kind == "timestamptz" else f"a valid {self.rule.type}"
             result = USES_ARRIVAL if name == "time" else "it is stored as null"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import msgspec
 
@@ -37,9 +37,7 @@ from headworks.stage.transforms.state_store import Checkpoint, StateStore, remem
 from headworks.stage.transforms.transform import Result, Sql, Transform
 from headworks.streams.client.interface import START
 from headworks.streams.log.record_batch import Record
-
-if TYPE_CHECKING:
-    from headworks.stage.transforms.lookups import Lookups
+lazy from headworks.stage.transforms.lookups import Lookups
 
 SWEEP_GROWTH = 1.25  # expired keys are removed whenever the state has grown by this factor
 

@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -43,9 +43,7 @@ from headworks.records.typed_records import (
     without_types,
 )
 from headworks.streams.log.record_batch import Record
-
-if TYPE_CHECKING:
-    from headworks.stage.transforms.lookups import Lookups
+lazy from headworks.stage.transforms.lookups import Lookups
 
 PROGRAM_S_MAX = 300.0  # for one batch
 STDERR_CHARS_MAX = 500

@@ -246,7 +246,7 @@ async def version_faults(address: str) -> list[str]:
         try:
             async with asyncio.timeout(VERSION_S):
                 return version_fault((await status_of(gateway)).version)
-        except (Unavailable, TimeoutError):
+        except Unavailable, TimeoutError:
             return ""
         finally:
             gateway.close()

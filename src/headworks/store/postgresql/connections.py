@@ -175,7 +175,7 @@ def parse_address(address: str) -> dict[str, Any]:
     """Parse an address into connection options."""
     try:
         options = conninfo_to_dict(address)
-    except (psycopg.ProgrammingError, UnicodeDecodeError):  # their messages may reveal part of the password
+    except psycopg.ProgrammingError, UnicodeDecodeError:  # their messages may reveal part of the password
         options = {"host": "@"}
     if any("@" in str(options.get(part, "")) for part in ("host", "port", "dbname")):  # part of an unescaped password
         hint = "use the form postgresql://USER@HOST/DATABASE; in the password, encode % as %25, @ as %40 and / as %2F"

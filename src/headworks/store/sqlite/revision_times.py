@@ -47,7 +47,7 @@ class RevisionTimes:
         """The marks of earlier owners, oldest first, converted to the current boot's clock."""
         try:
             written = msgspec.json.decode(self._file.read_bytes(), type=_Written)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return ()
         marks = written.marks
         if not marks or written.store != self._store or marks[-1].rev > self._token.rev:

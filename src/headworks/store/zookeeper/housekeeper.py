@@ -46,7 +46,7 @@ class Housekeeper:
             await self._session.ready()
             try:
                 await self._serve()
-            except* (ConnectionLoss, NoNodeError, Error):
+            except* ConnectionLoss, NoNodeError, Error:
                 await asyncio.sleep(RETRY_S)
 
     async def _serve(self) -> None:

@@ -164,7 +164,7 @@ class Sequencer:
                 await self._step()
             except ConnectionLoss:
                 await asyncio.sleep(RETRY_S)
-            except (Denied, Unavailable):
+            except Denied, Unavailable:
                 await asyncio.sleep(REFUSED_S)
             except Exception as error:  # fail later callers, who would hang without this task
                 bug = Unavailable(f"cannot use the store: {error!r}", hint="restart this process")

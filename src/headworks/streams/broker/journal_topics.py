@@ -13,15 +13,12 @@ The names are reserved even if the journals do not exist. New journals are disco
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from headworks.errors import Error
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.streams.log.segment import base_offsets
-
-if TYPE_CHECKING:  # commands and the system process need only the names
-    from headworks.streams.log.log import Log
+lazy from headworks.streams.log.log import Log
 
 DISCOVERY_INTERVAL_MS = 5000
 RESERVED = {"events", "logs", "store.changes", "__consumer_offsets", "__transaction_state"}

@@ -9,7 +9,8 @@ from __future__ import annotations
 import sys
 from functools import partial
 from hmac import compare_digest
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+lazy from concurrent.futures import ThreadPoolExecutor  # a megabyte that most brokers do not need
 
 from headworks.errors import Denied
 from headworks.streams.access import AccessFile
@@ -19,9 +20,6 @@ from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.frames import FRAME_BYTES_MAX
 from headworks.streams.protocol.login import SaslAuthenticate, SaslHandshake
 from headworks.streams.scram import HASHES, ScramExchange, ScramKeys, keys_of
-
-if TYPE_CHECKING:
-    from concurrent.futures import ThreadPoolExecutor
 
 PLAIN = "PLAIN"
 CHECKED_AS = "SCRAM-SHA-256"  # the keys against which PLAIN passwords are verified
@@ -109,8 +107,6 @@ class LoginHandler:
             self._loop.call(lambda: self._finish(pending, user, keys if is_valid else None, b""))
 
         if self._checks is None:
-            from concurrent.futures import ThreadPoolExecutor  # a megabyte that most brokers do not need
-
             self._checks = ThreadPoolExecutor(1, "passwords")
         self._checks.submit(check)
 

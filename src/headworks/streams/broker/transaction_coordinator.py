@@ -267,7 +267,7 @@ class TransactionCoordinator:
                 now_ms=self._loop.wall_ms(),
             )
             partition.when(marker.last_offset + 1, done)
-        except (NotFound, Refused):  # the topic was deleted, or a newer epoch already ended the transaction
+        except NotFound, Refused:  # the topic was deleted, or a newer epoch already ended the transaction
             done()
         except Error:
             self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._mark(transaction, key, done))

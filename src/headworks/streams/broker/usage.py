@@ -50,7 +50,7 @@ def read_usage(home: Path) -> Usage:
     """The broker's latest usage report, or an empty one if there is none."""
     try:
         return msgspec.json.decode(read_file(home / Layout.BROKER_USAGE), type=Usage)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return Usage()
 
 

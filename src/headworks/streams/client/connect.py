@@ -17,6 +17,7 @@ from headworks.foundation import installer
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import RETRY_TIMEOUT_S, KafkaClient
 from headworks.streams.kafka.connection import SCHEME, ClusterConnection
+lazy from headworks.streams.kafka.client import ClusterClient
 
 DRIVER = "confluent_kafka"
 ClusterAddress = str | ClusterConnection
@@ -34,7 +35,7 @@ def connect(address: ClusterAddress, patience_s: float = RETRY_TIMEOUT_S, home: 
     if isinstance(address, str):
         return EmbeddedClient(address, patience_s, home)
     try:
-        from headworks.streams.kafka.client import ClusterClient
+        return ClusterClient(address, patience_s, is_address=is_address)
     except ImportError as error:
         if (error.name or "").partition(".")[0] != DRIVER:
             raise
@@ -43,7 +44,6 @@ def connect(address: ClusterAddress, patience_s: float = RETRY_TIMEOUT_S, home: 
             hint=installer.install_command("kafka"),
             code="missing_package",
         ) from error
-    return ClusterClient(address, patience_s, is_address=is_address)
 
 
 class LastingClient:
@@ -62,7 +62,7 @@ class LastingClient:
             self._address, self._client = place, connect(place, self._timeout_s)
         try:
             yield self._client
-        except (Denied, Unavailable):  # a new connection would pick up a corrected certificate
+        except Denied, Unavailable:  # a new connection would pick up a corrected certificate
             self.close()
             raise
         if isinstance(place, str):

@@ -363,7 +363,7 @@ class Consumer:
             )
             try:
                 self._cluster.ask(LeaveGroup, leaving)
-            except (Unavailable, NotFound, Refused):
+            except Unavailable, NotFound, Refused:
                 pass  # the session will time out
         if self._beats is not None and not sys.is_finalizing():  # a daemon thread can no longer be joined then
             self._beats.join()

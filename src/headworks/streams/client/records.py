@@ -46,6 +46,7 @@ from headworks.streams.log.record_columns import RecordColumns
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.records import ListOffsets
 from headworks.streams.protocol.transactions import InitProducerId
+lazy from headworks.streams.log.recovery.damage_search import find_damage
 
 FETCH_BYTES_MAX = 8 * 1024 * 1024
 PARTITION_BYTES_MAX = 1024 * 1024
@@ -113,8 +114,6 @@ def offsets_and_damage(
 
 def damage(cluster: Cluster, partition: TopicPartition, offset: int | None = None) -> Corrupt:
     """Build the error for a corrupt partition, with file and position if the broker's files are readable."""
-    from headworks.streams.log.recovery.damage_search import find_damage  # imported only when there is damage
-
     located = None if cluster.home is None else find_damage(cluster.home, *partition, offset)
     detail: dict[str, Any] = {"topic": partition[0], "partition": partition[1], "offset": offset}
     where = "" if offset is None else f" from offset {offset}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from headworks.errors import Corrupt, NotFound, Unavailable
 from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import KafkaClient, TopicPartition
+lazy from headworks.streams.broker.problem_reports import damages
 
 
 def partitions_of(cluster: KafkaClient, name: str) -> list[TopicPartition]:
@@ -24,8 +25,6 @@ def partitions_of(cluster: KafkaClient, name: str) -> list[TopicPartition]:
 
 def reported_damage(cluster: KafkaClient) -> dict[str, str]:
     """The corruption that the embedded broker has reported."""
-    from headworks.streams.broker.problem_reports import damages
-
     return {} if cluster.home is None else damages(cluster.home)
 
 

@@ -262,7 +262,7 @@ class ClusterClient:
         try:
             parts = self.topics([name])[name].partitions
             needed = next(int(entry.value or 1) for entry in self._configs(name) if entry.name == MIN_INSYNC_REPLICAS)
-        except (Error, StopIteration):
+        except Error, StopIteration:
             return ""
         in_sync = min(len(part.in_sync) for part in parts)
         noun = "replica" if in_sync == 1 else "replicas"

@@ -18,6 +18,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from typing import Any
+lazy from urllib.parse import quote, unquote
 
 import msgspec
 
@@ -109,8 +110,6 @@ class ClusterConnection(msgspec.Struct, frozen=True):
 
     def url(self) -> str:
         """Encode the connection as one string. Without TLS and SASL, it is `kafka://k1:9092,k2:9092`."""
-        from urllib.parse import quote
-
         settings = {name: str(value) for name, value in self.librdkafka().items() if name != SERVERS}
         if settings == {PROTOCOL: "PLAINTEXT"}:
             settings = {}
@@ -137,8 +136,6 @@ class ClusterConnection(msgspec.Struct, frozen=True):
 
 def settings_in(address: str) -> dict[str, str]:
     """Parse the query string of an address."""
-    from urllib.parse import unquote
-
     pairs = (part.partition("=") for part in address.partition("?")[2].split("&") if part)
     return {name: unquote(value) for name, _, value in pairs}
 

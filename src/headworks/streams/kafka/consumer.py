@@ -78,7 +78,7 @@ class ClusterConsumer:
             self._is_reading = True
             try:
                 self._fill(self._joined(), wait_ms / 1000)
-            except (Error, KafkaException):
+            except Error, KafkaException:
                 self._leave()  # it may have lost its assignment; the next `read` rejoins
                 raise
             finally:

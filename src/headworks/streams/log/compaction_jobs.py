@@ -66,7 +66,7 @@ class CompactionJob:
             segments.release_finished()  # not every file system can replace an open file
             try:
                 cleaning.put_in_place()
-            except (Unavailable, OSError):
+            except Unavailable, OSError:
                 partition.close()  # reopening keeps the old files or completes the swap
                 raise
         for merged in cleaning.merged:

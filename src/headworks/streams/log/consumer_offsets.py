@@ -67,7 +67,7 @@ def keys_in(data: bytes) -> Iterator[tuple[str, str, int]]:
             group, after = _read_string(data, at + 2)
             topic, after = _read_string(data, after)
             (partition,) = struct.unpack_from(">i", data, after)
-        except (struct.error, UnicodeDecodeError):
+        except struct.error, UnicodeDecodeError:
             continue
         if data.startswith(key_of(group, topic, partition), at):
             yield group, topic, partition

@@ -534,7 +534,7 @@ class Log:
         path = self._metadata / IDS_NAME
         try:
             start = int(path.read_text(encoding="utf-8"))
-        except (FileNotFoundError, ValueError):  # new or lost; a reused id would make records look like duplicates
+        except FileNotFoundError, ValueError:  # new or lost; a reused id would make records look like duplicates
             used = any(base_offsets(directory) for directory in self._data.iterdir())
             start = 1 << 40 | uuid4().int >> 88 if used else 0
         files.replace(path, str(start + PRODUCER_IDS).encode(), durable=True)

@@ -69,7 +69,7 @@ class PartitionState:
                 }
                 self.cleaned_to = int(data["cleaned_to"])
                 return int(data["offset"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             pass
         (self.folder / STATE_NAME).unlink(missing_ok=True)
         self.producers, self.counts = ProducerStates(), {}

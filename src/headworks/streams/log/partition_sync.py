@@ -181,7 +181,7 @@ class PartitionSync:
             self.point_base = point.base_offset
             if written.active.is_released:
                 self._close_point()
-        except (OSError, Unavailable):
+        except OSError, Unavailable:
             pass  # a stale recovery point only slows the next recovery
 
     def _close_point(self) -> None:

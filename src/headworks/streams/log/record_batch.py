@@ -21,11 +21,13 @@ import zlib
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
+from importlib import import_module
 from itertools import repeat
 from operator import itemgetter
 from typing import Any, NamedTuple, TypeVar
 
 import google_crc32c
+lazy import cramjam
 
 from headworks.errors import Corrupt, Refused
 
@@ -367,7 +369,7 @@ def unpack_alike(batch: Buffer) -> tuple[list[bytes], Record] | None:
             values.append(body[begin + (1 if end - begin < 65 else 2) : end])
             at = end + 1
         (last,) = _records(header._replace(records=1), body[at:])
-    except (IndexError, UnicodeDecodeError):
+    except IndexError, UnicodeDecodeError:
         return None  # `unpack` reports the error
     return (values, last) if last.offset == header.base_offset + len(values) else None
 
@@ -556,8 +558,6 @@ def compressed(packed: PackedRecords, name: str) -> PackedRecords:
 def _compress(codec: int, body: bytes) -> bytes:
     if codec == GZIP:
         return zlib.compress(body, GZIP_LEVEL if len(body) < LARGE_BYTES else LARGE_GZIP_LEVEL, wbits=31)
-    import cramjam
-
     if codec == LZ4:
         stream = cramjam.lz4.Compressor(block_linked=False)  # Java clients reject linked blocks
         stream.compress(body)
@@ -593,7 +593,7 @@ def _gunzip(body: bytes, size_bytes_max: int) -> bytes:
 
 def _decompress_with_cramjam(codec: int, body: bytes, size_bytes_max: int) -> bytes:
     try:
-        import cramjam
+        import_module("cramjam")
     except ImportError:
         raise Refused(
             f"cannot read a batch compressed with {CODECS[codec]}", hint="install the package cramjam", code="codec"

@@ -14,6 +14,7 @@ from headworks.model.state import State
 from headworks.system.alarms.delivery_attempts import attempt
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
+lazy from headworks.system.alarms import sender
 
 FAILURES_TOLERATED = 2
 RECHECK_S = 10.0  # so that the restart of a rule delays a heartbeat instead of skipping it
@@ -56,8 +57,6 @@ class Heartbeat:
 
     async def _ping(self, url: str) -> None:
         def work() -> None:
-            from headworks.system.alarms import sender
-
             sender.ping(self._home, url)
 
         error = await attempt(work)

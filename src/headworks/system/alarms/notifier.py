@@ -42,6 +42,8 @@ from headworks.system.alarms.delivery_attempts import attempt
 from headworks.system.cluster.peers import Question, decode_response
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat, start_task
+lazy from headworks.system.alarms import sender
+lazy from headworks.system.alarms.sender import Sender
 
 FIRST_RETRY_S, LAST_RETRY_S = 1.0, 60.0
 CONTENDED_S = 2.0  # the longest random backoff while another server is sending
@@ -318,8 +320,6 @@ class Notifier:
 
     async def _takes_digests(self, url: str) -> bool:
         def work() -> bool:
-            from headworks.system.alarms import sender
-
             return sender.takes_digests(self._home, url)
 
         return await asyncio.to_thread(work)
@@ -347,8 +347,6 @@ class Notifier:
         console = self.cluster.console_url
 
         def work() -> None:
-            from headworks.system.alarms.sender import Sender
-
             scope = origin or SecretFiles(self._context.home).new_lineage()
             sender = Sender(self._home, platform, self._secrets.redactor(), console, node, scope)
             sender.deliver(url, batch, reached, is_brief=is_brief)
@@ -452,5 +450,5 @@ def _load(home: Path) -> dict[str, Outbox]:
     """Without the file, the open alerts are announced again."""
     try:
         return msgspec.json.decode((home / Layout.NOTIFICATIONS).read_bytes(), type=dict[str, Outbox])
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return {}

@@ -33,7 +33,7 @@ async def content(http: Http, bytes_max: int = BODY_BYTES_MAX) -> bytes:
                 data += chunk
                 if len(data) > bytes_max:
                     raise Refused(f"cannot accept a request body larger than {bytes_max} bytes", code="too_large")
-    except (TimeoutError, ClientDisconnect):
+    except TimeoutError, ClientDisconnect:
         raise Refused("cannot read the request body: it is incomplete", code="bad_body") from None
     return bytes(data)
 
@@ -112,5 +112,5 @@ async def caller_of(http: Http) -> str:
 def _user(uid: str) -> str:
     try:
         return account_of(int(uid)).pw_name
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return f"uid {uid}"

@@ -58,7 +58,7 @@ class WebSocketConnection:
                     await self.handle(message.get("text") or message.get("bytes") or b"")
                 except Error as error:
                     await self.send({"type": "error", "error": error.to_dict()})
-        except (WebSocketDisconnect, OSError, RuntimeError, TimeoutError):
+        except WebSocketDisconnect, OSError, RuntimeError, TimeoutError:
             pass  # the client has disconnected or stopped reading; it can reconnect
         finally:
             self._context.history.on_entries.remove(self._on_entries)
@@ -71,7 +71,7 @@ class WebSocketConnection:
         async def until_gone() -> None:
             try:
                 await work()
-            except (Error, WebSocketDisconnect, OSError, RuntimeError, TimeoutError):
+            except Error, WebSocketDisconnect, OSError, RuntimeError, TimeoutError:
                 pass
 
         start_task(until_gone(), self._tasks)

@@ -39,7 +39,7 @@ def _restored_start(home: str) -> int | None:
     """Return the platform start in which this home was backed up, or None if it was not restored from a backup."""
     try:
         return int(Path(home, Layout.RESTORED_START).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

@@ -63,7 +63,7 @@ class Addresses:
                         log(f"the address of this machine changed to {host}")
                         self._take(host)
                     await self.announce()
-                except (Error, OSError):
+                except Error, OSError:
                     pass  # the cluster store or the network is unavailable
                 if identity.first:
                     await asyncio.gather(*(self._send_address(name) for name in self._due_for_notification(identity)))

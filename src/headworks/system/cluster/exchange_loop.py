@@ -12,14 +12,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import wraps
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from headworks.errors import Denied, Error, Unavailable
 from headworks.system.cluster.peers import CONCURRENCY_MAX, Question, decode_response
 from headworks.system.loop.tasks import repeat
-
-if TYPE_CHECKING:
-    from headworks.system.cluster.membership import Nodes
+lazy from headworks.system.cluster.membership import Nodes
 
 RETRY_S = 5.0
 Response = TypeVar("Response")

@@ -19,7 +19,7 @@ import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from headworks.errors import Error, Unavailable
 from headworks.foundation.addresses import join_host_port
@@ -32,9 +32,7 @@ from headworks.nodes.identity import PORT, Identity, certified_node, host_and_po
 from headworks.nodes.topic_calls import GREETING_BYTES_MAX, offers_topic_protocol
 from headworks.streams import handover
 from headworks.system.boot.messages import NODE_SOCKET
-
-if TYPE_CHECKING:
-    from headworks.system.transport.server import Server
+lazy from headworks.system.transport.server import Server
 
 SILENT_MAX = HANDSHAKES_MAX = GUESTS_MAX = 100
 HANDSHAKE_S = 5.0

@@ -93,7 +93,7 @@ def last_seen(home: Path) -> dict[str, Seen]:
     """Load the saved member list."""
     try:
         return msgspec.json.decode((home / Layout.NODE_MEMBERS).read_bytes(), type=dict[str, Seen])
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return {}  # it will be read from the store again
 
 

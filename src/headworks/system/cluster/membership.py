@@ -25,7 +25,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -66,16 +66,24 @@ from headworks.system.cluster.mirror import Mirror, decode
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
 from headworks.system.runs.start_permits import StartPermits
-
-if TYPE_CHECKING:
-    from headworks.nodes.invitation import Invitation
-    from headworks.system.cluster.addresses import Addresses
-    from headworks.system.cluster.apps.cluster_apps import ClusterApps
-    from headworks.system.cluster.listener import NodeListener
-    from headworks.system.cluster.peers import Peers
-    from headworks.system.cluster.ports.published_ports import PublishedPorts
-    from headworks.system.cluster.store.cluster_store import ClusterStore
-    from headworks.system.transport.server import Server
+lazy from headworks.nodes import joining, own_address
+lazy from headworks.nodes.certificates import made
+lazy from headworks.nodes.invitation import Invitation, read
+lazy from headworks.system.cluster import admission
+lazy from headworks.system.cluster.addresses import Addresses
+lazy from headworks.system.cluster.admission import check_edge_labels
+lazy from headworks.system.cluster.apps.app_registry import ThisNode
+lazy from headworks.system.cluster.apps.cluster_apps import ClusterApps
+lazy from headworks.system.cluster.apps.rolling_restarts import RollingRestarts
+lazy from headworks.system.cluster.edge.tunnels import keep_tunnels
+lazy from headworks.system.cluster.listener import NodeListener, is_closing, keep_in_boot, open_socket, release_socket
+lazy from headworks.system.cluster.peers import Peers
+lazy from headworks.system.cluster.ports.published_ports import PublishedPorts
+lazy from headworks.system.cluster.store.cluster_store import ClusterStore, discard_moved_store
+lazy from headworks.system.cluster.store.store_location import StoreLocation, save_store_location
+lazy from headworks.system.cluster.store.store_move import move_store, store_of_invitation
+lazy from headworks.system.cluster.store.store_server import serving_units
+lazy from headworks.system.transport.server import Server
 
 JOINED_S = 30.0  # for a new node to reach the cluster store
 RETRY_S = 5.0
@@ -209,8 +217,6 @@ class Nodes:
     @cached_property
     def peers(self) -> Peers:
         """The client for requests to other nodes."""
-        from headworks.system.cluster.peers import Peers
-
         return Peers(self)
 
     # --- component lifecycle
@@ -238,14 +244,6 @@ class Nodes:
             self._controller.report(RestartWaitEnded(request.id, "this node has left the cluster"))
 
     def _begin(self, identity: Identity, sock: socket.socket | None = None) -> JoinedNode:
-        from headworks.system.cluster.addresses import Addresses
-        from headworks.system.cluster.apps.app_registry import ThisNode
-        from headworks.system.cluster.apps.cluster_apps import ClusterApps
-        from headworks.system.cluster.apps.rolling_restarts import RollingRestarts
-        from headworks.system.cluster.ports.published_ports import PublishedPorts
-        from headworks.system.cluster.store.cluster_store import ClusterStore
-        from headworks.system.cluster.store.store_server import serving_units
-
         self.trouble = self.removed_from = ""
         cluster_store = ClusterStore(self._home, self._local_store, self, identity.first_node)
         alive_s = EDGE_ALIVE_S if identity.edge else ALIVE_S
@@ -274,8 +272,6 @@ class Nodes:
         work.append(RollingRestarts(self._controller, self.peers, self.member_turn).follow())
         work.append(apps.check_ins.follow(self.own_status))
         if identity.edge:
-            from headworks.system.cluster.edge.tunnels import keep_tunnels
-
             work += [keep_tunnels(lambda: node.identity, members), sealed.follow()]
         else:
             work.append(claims.follow())
@@ -292,8 +288,6 @@ class Nodes:
 
     async def _listen(self, identity: Identity, members: Members, sock: socket.socket | None) -> None:
         """Start the listener, retrying until the address is free."""
-        from headworks.system.cluster.listener import NodeListener, keep_in_boot, open_socket
-
         while self._listener is None:
             try:
                 if sock is None:
@@ -317,8 +311,6 @@ class Nodes:
     async def _boot_seen(self, *_: object) -> None:
         """Hand the socket to a new boot process."""
         if self._listener is not None and self.identity is not None:
-            from headworks.system.cluster.listener import keep_in_boot
-
             await asyncio.to_thread(keep_in_boot, self._home, self.identity.listen, self._listener.sock)
 
     async def _stop_components(self, *, is_over: bool) -> None:
@@ -345,8 +337,6 @@ class Nodes:
     async def close(self) -> None:
         """Stop the components as this process exits. Leases are given up only if the platform is shutting down."""
         if self.identity is not None:
-            from headworks.system.cluster.listener import is_closing
-
             await self._stop_components(is_over=await asyncio.to_thread(is_closing, self._home))
 
     def _heartbeat(self) -> Alive:
@@ -394,8 +384,6 @@ class Nodes:
 
     async def invite(self, settings: Settings, by: str, *, edge: bool = False) -> Invitation:
         """Issue a join token. The first one creates the cluster, with this node as its first node."""
-        from headworks.system.cluster import admission
-
         async with self._change_lock:
             if (node := self.joined) is None:
                 node = await self._become_first(settings)
@@ -413,8 +401,6 @@ class Nodes:
     async def follow_file(self, configured: str) -> None:
         """Move the cluster store if platform.yaml configures a new location. Raises an error if the move fails."""
         if self.shared_store is not None and configured != self.shared_store.known.file:
-            from headworks.system.cluster.store.store_move import move_store
-
             await move_store(self.shared_store, configured)
 
     def store_error(self) -> str | None:
@@ -434,10 +420,6 @@ class Nodes:
         node.members.changed.set()  # its lease stayed in the old store
 
     async def _become_first(self, settings: Settings) -> JoinedNode:
-        from headworks.nodes import own_address
-        from headworks.nodes.certificates import made
-        from headworks.system.cluster.store.cluster_store import discard_moved_store
-
         if self.removed_from:  # its files still point to that cluster's store
             identities.remove(self._home)
             self.removed_from = ""
@@ -464,12 +446,6 @@ class Nodes:
 
     async def join(self, join_token: str, settings: Settings) -> None:
         """Join a cluster with the token `join_token`. Waits for this node's heartbeat to appear in the store."""
-        from headworks.nodes import joining, own_address
-        from headworks.nodes.certificates import made
-        from headworks.nodes.invitation import read
-        from headworks.system.cluster.store.store_location import StoreLocation, save_store_location
-        from headworks.system.cluster.store.store_move import store_of_invitation
-
         invitation = await asyncio.to_thread(joining.located, read(join_token))
         async with self._change_lock:
             await asyncio.to_thread(joining.check_home, self._home, invitation)
@@ -512,8 +488,6 @@ class Nodes:
         self, settings: Settings, usual_host: Callable[[], str], before: str = ""
     ) -> tuple[str, str, socket.socket | None]:
         """Return the advertised address, the listen address and the socket, which is None if `before` still applies."""
-        from headworks.system.cluster.listener import open_socket
-
         host, port = host_and_port(settings.address)
         host = host or await asyncio.to_thread(usual_host)
         given_host, given_port = host_and_port(settings.listen)
@@ -616,16 +590,12 @@ class Nodes:
         await self._release_listener(node.identity.listen)
 
     async def _release_listener(self, listen: str) -> None:
-        from headworks.system.cluster.listener import release_socket
-
         self._report_standalone()
         self.on_changed()
         await asyncio.to_thread(release_socket, self._home, listen)
 
     async def label(self, name: str, labels: dict[str, str]) -> None:
         """Add labels to a node. An empty value removes the label."""
-        from headworks.system.cluster.admission import check_edge_labels
-
         if labels:
             node = self._require_joined()
             require_server(node.identity, "change labels")

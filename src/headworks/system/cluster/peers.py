@@ -17,8 +17,9 @@ from collections.abc import AsyncIterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote
+lazy import ssl
 
 import msgspec
 
@@ -29,13 +30,8 @@ from headworks.nodes.calls import CONNECT_S, EDGE_TIMEOUT_S, ON_BEHALF_HEADER, c
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
 from headworks.system.cluster.members import not_found
 from headworks.system.loop.tasks import start_task
-
-if TYPE_CHECKING:
-    import ssl
-
-    from headworks.nodes.identity import Identity
-    from headworks.system.cluster.edge.tunnels import TunnelServer
-    from headworks.system.cluster.members import Members
+lazy from headworks.system.cluster.edge.tunnels import TunnelServer
+lazy from headworks.system.cluster.members import Members
 
 RESPONSE_TIMEOUT_S = 1.5  # for an interactive response to begin, and between its chunks
 BUSY_S = 4.0  # the same for a live node, which can stall this long and keep its lease
@@ -120,8 +116,6 @@ class Peers:
     @cached_property
     def tunnels(self) -> TunnelServer:
         """The reverse tunnels of edge nodes."""
-        from headworks.system.cluster.edge.tunnels import TunnelServer
-
         return TunnelServer()
 
     def is_edge(self, name: str) -> bool:

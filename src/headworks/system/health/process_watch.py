@@ -99,7 +99,7 @@ class ProcessWatch:
         try:
             async with asyncio.timeout(BOOT_RESPONSE_S):
                 listed, collector = await self._ask_boot()
-        except (TimeoutError, Unavailable):
+        except TimeoutError, Unavailable:
             self._recover_boot()
         else:
             self._boot_misses = 0

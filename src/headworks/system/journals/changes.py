@@ -42,7 +42,7 @@ class ChangeJournal:
                 self._journal = self._journal or Journal.open(self._directory, KEEP)
                 if self._journal.append([record]) % RETAIN_EVERY == 0:
                     self._journal.retain()
-        except (Error, OSError):
+        except Error, OSError:
             self.close()  # reopening recovers its end
             raise
 

@@ -36,6 +36,7 @@ from headworks.store import Op, Put, Store
 from headworks.store.errors import NotSent
 from headworks.system.journals.event_history import Batch, History
 from headworks.system.loop.large_entries import Chunks
+lazy from headworks.store.sqlite.engine import Sqlite
 
 T = TypeVar("T")
 PART_BYTES_MAX = 200_000
@@ -106,8 +107,6 @@ class StateStore:
         await self._set_format(needed)
 
     async def _set_format(self, number: int) -> None:
-        from headworks.store.sqlite.engine import Sqlite
-
         if number != self._format and isinstance(engine := self._store.engine, Sqlite):
             await self._commit(partial(engine.set_format, number))
             self._format = number

@@ -6,15 +6,13 @@ import asyncio
 import json
 from collections.abc import Collection
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from headworks.config.differences.adopted_topics import ActualTopics
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.model.specs import DEFAULT_RETENTION_S, TopicSpec
-
-if TYPE_CHECKING:
-    from headworks.system.processes.broker import Broker
+lazy from headworks.streams.client.connect import connect
+lazy from headworks.system.processes.broker import Broker
 
 LINK_TIMEOUT_S, REQUEST_TIMEOUT_S = 5.0, 2.0
 LOOKUP_ERRORS = (Error, OSError, ValueError, LookupError, TypeError)  # includes timeouts and corrupt metadata
@@ -42,8 +40,6 @@ def topics_in_files(home: Path, names: set[str]) -> ActualTopics:
 
 
 def _from_broker(broker: Broker, names: set[str]) -> ActualTopics:
-    from headworks.streams.client.connect import connect
-
     with connect(broker.place(), REQUEST_TIMEOUT_S) as cluster:
         existing = sorted(names.intersection(cluster.persist(cluster.topics)))
         defaults = {"retention.ms": "-1"} if broker.external else {}  # a cluster's own default may be unlimited

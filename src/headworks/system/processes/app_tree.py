@@ -59,7 +59,7 @@ class AppTree:
             self.changed.clear()
             try:
                 await self._update()
-            except (Unavailable, OSError):
+            except Unavailable, OSError:
                 self._written.clear()  # the outcome of a write may be unknown
                 await asyncio.sleep(RETRY_S)
                 self.changed.set()

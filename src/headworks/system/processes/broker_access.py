@@ -62,7 +62,7 @@ class AccessWriter:
         """Reuse the stored secret if there is one, so that the users' keys stay the same."""
         try:
             stored = msgspec.json.decode(self._path.read_bytes(), type=Access).secret
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             stored = b""
         return stored or secrets.token_bytes(SECRET_BYTES)
 

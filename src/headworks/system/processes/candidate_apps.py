@@ -19,6 +19,7 @@ from headworks.host.releases.archives import open_archive
 from headworks.host.releases.entries import CheckedEntries
 from headworks.host.releases.folders import ARCHIVE_ENDINGS
 from headworks.host.releases.sources import APP_FILES
+lazy from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, top_scalar
 
 SEARCHED_BYTES_MAX = 64 << 20  # of the unpacked archive
 ENTRIES_MAX = 20_000
@@ -43,8 +44,6 @@ def candidates(home: str) -> Iterator[CandidateApp]:
 @lru_cache(maxsize=1000)
 def _candidate(path: str, size_bytes: int, changed_ns: int) -> CandidateApp:
     """Read an archive's app name. `size_bytes` and `changed_ns` invalidate the cache when the file changes."""
-    from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, top_scalar  # slow to import, and rarely needed
-
     checked = CheckedEntries(Path(path).name, size_bytes)
     checked.bytes_max = min(checked.bytes_max, SEARCHED_BYTES_MAX)
     try:

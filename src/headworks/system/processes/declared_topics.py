@@ -15,7 +15,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -35,11 +34,11 @@ from headworks.streams.log.topic_settings import SCHEMA_BYTES_MAX
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
 from headworks.system.processes.broker import Broker
-
-if TYPE_CHECKING:
-    from headworks.streams.client.connect import ClusterAddress, LastingClient
-    from headworks.streams.client.interface import KafkaClient
-    from headworks.streams.client.replicas import Topic
+lazy from headworks.streams.client.connect import ClusterAddress, LastingClient
+lazy from headworks.streams.client.interface import KafkaClient
+lazy from headworks.streams.client.replicas import Topic, single_copies, wrong_copies
+lazy from headworks.streams.client.topics import declare
+lazy from headworks.system.cluster.topics.hosted_topics import with_node_names
 
 RETRY_S, RETRY_S_MAX = 0.1, 10.0
 ATTEMPT_TIMEOUT_S = 1.0  # for one attempt to declare topics
@@ -77,7 +76,7 @@ def _stored_schema(file: Path) -> str:
     try:
         text = file.read_text("utf-8")
         return text if isinstance(json.loads(text), dict) else ""
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return ""
 
 
@@ -240,8 +239,6 @@ class DeclaredTopics:
 
         Clients may create or delete topics concurrently, so those whose ID changed during a round are checked again.
         """
-        from headworks.streams.client.topics import declare
-
         keep_schemas(self._home, topics)
         faults, remaining = dict[str, str](), dict(topics)
         declared = self._done[1] if self._done[0] == address else {}
@@ -295,8 +292,6 @@ class DeclaredTopics:
 
     def _topic_identities(self, cluster: KafkaClient) -> dict[str, str]:
         """Return the ID of each existing topic, which distinguishes it from a recreated one."""
-        from headworks.streams.client.replicas import single_copies, wrong_copies
-
         topics = cluster.persist(cluster.topics)
         if self._broker.external:
             specs = self.specs.values()
@@ -306,8 +301,6 @@ class DeclaredTopics:
         return {name: str(topic.id) for name, topic in topics.items()}
 
     def _client(self) -> LastingClient:
-        from headworks.streams.client.connect import LastingClient
-
         self._clients = self._clients or LastingClient(ATTEMPT_TIMEOUT_S)
         return self._clients
 
@@ -330,8 +323,6 @@ class DeclaredTopics:
         if self._broker.external:
             self.away = f"the Kafka cluster is unreachable: {error.message.removeprefix('cannot reach ')}"
         if (kafka := self._broker.topic_place.kafka) and self._is_hosted:
-            from headworks.system.cluster.topics.hosted_topics import with_node_names
-
             self.away = with_node_names(self._home, kafka, self.away)
 
     def trouble(self) -> str:

@@ -8,7 +8,6 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TYPE_CHECKING
 
 from headworks.errors import Error
 from headworks.home import Layout
@@ -22,9 +21,8 @@ from headworks.model.specs import PlatformSpec
 from headworks.model.state import State
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
-
-if TYPE_CHECKING:
-    from headworks.host.containers.images import ImageStore
+lazy from headworks.config.outbound import outbound_variables
+lazy from headworks.host.containers.images import ImageStore
 
 RETRY_S = 60.0
 SWEEP_S = 3600.0
@@ -67,9 +65,6 @@ class ImageKeeper:
         return images_of(unit for unit in spec.units.values() if unit.here != ()) if spec else []
 
     def _reconcile(self) -> list[Condition]:
-        from headworks.config.outbound import outbound_variables
-        from headworks.host.containers.images import ImageStore
-
         store = ImageStore(self._home, outbound_variables)
         faults = [fault for image in self._active_images() if (fault := self._pull(store, image))]
         if not faults and time.monotonic() >= self._next_sweep:

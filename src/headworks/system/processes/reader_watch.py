@@ -12,7 +12,6 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -30,9 +29,8 @@ from headworks.system.loop.tasks import repeat
 from headworks.system.processes.reader_registry import declared_readers, targets_digest
 from headworks.system.scheduling.streams_engine import StreamsEngine
 from headworks.system.stage.reader_losses import ReaderLosses
-
-if TYPE_CHECKING:
-    from headworks.system.processes.remote_readers import ExternalReaders
+lazy from headworks.streams.client.connect import connect
+lazy from headworks.system.processes.remote_readers import ExternalReaders, publish
 
 LOCAL_S, REMOTE_S = 5.0, 60.0  # between two checks
 PAUSE_S_MIN = 0.5  # after a check that took longer than its interval
@@ -159,9 +157,6 @@ class ReaderWatch:
                 self._failure = error.message
 
     async def _check_broker(self, streams: StreamsEngine, only_group: str = "") -> list[Risk]:
-        from headworks.streams.client.connect import connect
-        from headworks.system.processes.remote_readers import ExternalReaders, publish
-
         spec, is_shared = self._context.controller.state.spec, streams.is_shared
         assert spec is not None
         shared = is_shared or streams.nodes.role != "own"

@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from headworks.core.releases.deployed_apps import directories_in_use, releases_of
 from headworks.home import Layout
@@ -25,9 +24,8 @@ from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
 from headworks.system.processes.release_jobs import ReleaseJobs
-
-if TYPE_CHECKING:
-    from headworks.host.releases.defects import Defect
+lazy from headworks.host.releases.defects import Defect, find_defect
+lazy from headworks.host.releases.repository import repository_fault
 
 POLL_S = 1.0  # while a rebuild waits for boot
 ATTEMPTS_MAX = 3  # for jobs that end without recording a result
@@ -78,15 +76,11 @@ class ReleaseRepair:
     def _inspect(self, state: State) -> dict[Key, Defect]:
         if not state.deployments:  # spares the imports: the first unit waits for this process
             return {}
-        from headworks.host.releases.defects import find_defect
-
         keys = {(app, release.name) for app in state.deployments for release in releases_of(state, app)}
         return {key: defect for key in sorted(keys) if (defect := find_defect(AppFolder(self._home, key[0]), key[1]))}
 
     def _inspect_repositories(self) -> list[Condition]:
         """Only a power cut damages a repository, so an intact one is not inspected again."""
-        from headworks.host.releases.repository import repository_fault
-
         faults = {app: fault for app in self._repositories if (fault := repository_fault(AppFolder(self._home, app)))}
         self._repositories = list(faults)
         return list(faults.values())

@@ -136,5 +136,5 @@ class ExternalReaders:
 def _limits(client: KafkaClient, topics: Mapping[str, TopicSpec], topic: str) -> Limits:
     try:
         return Limits.of(client.topic_configs(topic, with_defaults=True))
-    except (Denied, NotFound, Refused):  # a user that may read a topic need not have access to its settings
+    except Denied, NotFound, Refused:  # a user that may read a topic need not have access to its settings
         return Limits.of(configs_of(topics[topic], embedded=False) if topic in topics else {})

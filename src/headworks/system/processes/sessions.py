@@ -57,7 +57,7 @@ def about(directory: Path) -> About | None:
     """Read a session's metadata; None if it is missing or corrupt."""
     try:
         return msgspec.json.decode((directory / "about.json").read_bytes(), type=About)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

@@ -14,6 +14,7 @@ from headworks.model.health.conditions import Condition
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
+lazy from headworks.streams.certificate import valid_until  # it loads OpenSSL
 
 GRACE_S = 3.0
 WATCHDOG_S = 60.0
@@ -38,8 +39,6 @@ class SqlEndpoint:
             text = f"the SQL endpoint cannot start: {problem.partition(': ')[2]}"
             yield Condition("sql", text, f"see {self._home / Layout.SQL_LOG}", failed=True)
         elif platform.sql.certificate:
-            from headworks.streams.certificate import valid_until  # it loads OpenSSL
-
             try:
                 valid_until(platform.sql.certificate, platform.sql.key)
             except Refused as error:

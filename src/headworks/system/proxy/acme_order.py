@@ -12,9 +12,12 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
+lazy from acme import challenges, client, crypto_util, errors, messages
+lazy from acme.client import ClientV2
+lazy from josepy import jwa, jwk
 
 from headworks import __version__, extras
 from headworks.config.outbound import outbound_variables
@@ -25,9 +28,7 @@ from headworks.foundation.durations import span
 from headworks.home import Layout
 from headworks.model.supervision.proxy import ACCOUNT_SECRET, Acme
 from headworks.system.cluster.ports.acme_account import new_key
-
-if TYPE_CHECKING:
-    from acme.client import ClientV2
+lazy from headworks.foundation.http_session import retry_after_s
 
 REQUEST_S = 30
 ORDER_S_MAX = 240.0
@@ -82,11 +83,6 @@ async def ask_authority(query: Query) -> Reply:
 
 def execute(query: Query) -> Reply:
     """Make the requests. Changes this process's environment, from which the library takes the proxy and the CAs."""
-    from acme import client
-    from josepy import jwa, jwk
-
-    from headworks.foundation.http_session import retry_after_s
-
     responses: list[Any] = []
     try:
         os.environ.update(outbound_variables(query.home, os.environ))
@@ -110,8 +106,6 @@ def _renewal_information(authority: ClientV2, query: Query) -> Reply:
 
 
 def _order(authority: ClientV2, query: Query) -> Reply:
-    from acme import challenges, crypto_util, messages
-
     profile, offered = query.acme.profile, authority.directory.meta.profiles or {}
     if profile and profile not in offered:
         reason = f"the authority has no profile `{profile}`; it offers {', '.join(offered) or 'none'}"
@@ -128,8 +122,6 @@ def _order(authority: ClientV2, query: Query) -> Reply:
 
 def _register(authority: ClientV2, query: Query) -> None:
     """Create the account, or find it if the key has one."""
-    from acme import errors, messages
-
     acme, binding = query.acme, None
     if acme.eab_key_id:
         assert authority.net.key is not None
@@ -145,8 +137,6 @@ def _register(authority: ClientV2, query: Query) -> None:
 
 
 def _failure(error: BaseException) -> Reply:
-    from acme import errors, messages
-
     if isinstance(error, errors.IssuanceError):
         error = error.error
     reason, problem = error.message if isinstance(error, Error) else str(error), ""

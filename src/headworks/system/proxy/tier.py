@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import chain
 from pathlib import Path
+lazy import grp  # Windows lacks it
 
 from headworks.foundation.procfs import tcp_sockets
 from headworks.host.processes import arguments, process_tree
@@ -31,8 +32,6 @@ def _needs_current_edge(proxy: ServiceProxy) -> bool:
 def _worker_user() -> str:
     """The workers' user and group under root. The default group of conda-forge's nginx does not exist on Debian."""
     if effective_uid() == 0:
-        import grp  # Windows lacks it
-
         with suppress(KeyError):  # nginx then reports the missing account
             return f"nobody {grp.getgrgid(account_named('nobody').pw_gid).gr_name}"
     return ""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -30,9 +30,8 @@ from headworks.system.cluster.peers import Question
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import start_task
 from headworks.system.secrets.distribution import SecretDistribution
-
-if TYPE_CHECKING:
-    from headworks.system.replicas.member import LocalMember
+lazy from headworks.system.replicas.cluster_backup import BackupTasks, publish_backup
+lazy from headworks.system.replicas.member import LocalMember
 
 CLAIMS_FILE = "claims"
 POLL_S = 60.0
@@ -188,9 +187,6 @@ class ReplicaCatalog:
         self.context.controller.conditions.set("replicated", faults)
 
     def _use(self, definition: Definition) -> None:
-        from headworks.system.replicas.cluster_backup import BackupTasks
-        from headworks.system.replicas.member import LocalMember
-
         self.definitions[definition.name] = definition
         if definition.name not in self.local:
             self.local[definition.name] = (BackupTasks if definition.is_backup else LocalMember)(self, definition.name)
@@ -207,8 +203,6 @@ class ReplicaCatalog:
 
     async def _synchronize(self) -> Round:
         if self.node and (TASK in self.current() or offsite_settings(self.context.controller.state.spec)):
-            from headworks.system.replicas.cluster_backup import publish_backup
-
             try:
                 await publish_backup(self)
             except (Error, OSError) as error:

@@ -222,7 +222,7 @@ class LocalMember:
             return ""
         try:
             output = await self._run_hook(unit, unit.provides.synced, run, CHECK_TIMEOUT_S)
-        except (Error, OSError, KeyError):
+        except Error, OSError, KeyError:
             return "the check cannot be started"
         return output and (output.strip().rpartition("\n")[2] or "the check failed")
 

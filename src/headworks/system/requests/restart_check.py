@@ -79,7 +79,7 @@ def unstartable_units(
             spawn_request.check(spawn_request.expand(installation, state.spec, spec, run), run)
         except Error as error:
             yield instance.unit, error
-        except (OSError, ValueError, LookupError):
+        except OSError, ValueError, LookupError:
             continue  # the start will report it
 
 

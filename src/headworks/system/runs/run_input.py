@@ -27,6 +27,7 @@ from headworks.native.files import set_owner
 from headworks.records.record_fields import text_of
 from headworks.system.runs.causes import with_output
 from headworks.system.scheduling.streams_engine import StreamsEngine
+lazy from headworks.system.scheduling.topic_records import reread  # most platforms have no data trigger
 
 
 def write_run_input(
@@ -81,8 +82,6 @@ def _path(home: str, run: str) -> Path:
 def _lines(streams: StreamsEngine, trigger_input: TriggerInput) -> Iterator[bytes]:
     if trigger_input.is_files:
         return _files(watched_path(streams.home, trigger_input.source), trigger_input)
-    from headworks.system.scheduling.topic_records import reread  # most platforms have no data trigger
-
     lines = reread(streams, trigger_input)
     return with_output(Path(streams.home), lines) if trigger_input.source == EVENTS_TOPIC else lines
 

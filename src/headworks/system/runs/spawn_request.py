@@ -47,6 +47,7 @@ from headworks.streams.address import bootstrap_of
 from headworks.streams.kafka.connection import ClusterConnection
 from headworks.system.boot.stop_settings import stop_settings
 from headworks.system.runs.log_file import copying_prefix
+lazy from headworks.host import terminal_relay
 
 SECRET_BYTES = 32
 MACHINE_PYTHON = "/usr/bin/python3"
@@ -277,8 +278,6 @@ def _tty_prefix(user: str | None) -> list[str]:
 
     A user who cannot read the installation gets the system's Python, with the relay's source passed inline.
     """
-    from headworks.host import terminal_relay
-
     python, code = os.path.realpath(sys.executable), [terminal_relay.__file__]
     if user and closed_to(user, os.path.dirname(python)):
         python = MACHINE_PYTHON

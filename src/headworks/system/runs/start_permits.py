@@ -8,16 +8,13 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
 
 from headworks.errors import Unavailable
 from headworks.model.cluster.leases import StartPermit
 from headworks.model.events import LeaseLost, StartWithheld
 from headworks.names import instance_of, unit_of
 from headworks.system.loop.controller import Controller
-
-if TYPE_CHECKING:
-    from headworks.system.cluster.apps.cluster_apps import ClusterApps
+lazy from headworks.system.cluster.apps.cluster_apps import ClusterApps
 
 NO_NODE = "this node is no longer in the cluster"
 

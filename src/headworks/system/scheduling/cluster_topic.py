@@ -14,15 +14,13 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from headworks.errors import Denied, NotFound, Refused, Unavailable
 from headworks.foundation.durations import backoff_s
 from headworks.streams.log.record_batch import Record
-
-if TYPE_CHECKING:
-    from headworks.streams.client.connect import ClusterAddress
-    from headworks.streams.client.interface import KafkaClient
+lazy from headworks.streams.client.connect import ClusterAddress, connect
+lazy from headworks.streams.client.interface import END, START, KafkaClient
 
 OUT_OF_RANGE = "kafka_1"
 METADATA_INTERVAL_S = 10.0  # interval for checking the topic's ID and partition count
@@ -44,7 +42,7 @@ class ClusterTopic:
             metadata = self._connected().topics([self._topic])[self._topic]
         except NotFound:
             return ""
-        except (Denied, Unavailable):  # the next connection rereads the password
+        except Denied, Unavailable:  # the next connection rereads the password
             self.close()
             raise
         self._partitions = len(metadata.partitions)
@@ -59,8 +57,6 @@ class ClusterTopic:
 
         For a partition with unreliable timestamps, return its end.
         """
-        from headworks.streams.client.interface import END
-
         ends = self._offsets(partitions, END)
         start_offsets = self._offsets(partitions, since_ms)
         ahead = self._offsets(partitions, int(time.time() * 1000) + AHEAD_MS)
@@ -80,7 +76,7 @@ class ClusterTopic:
             for batch in self._connected().fetch({(self._topic, int(partition)): offset}):
                 records += [record for record in batch.records if record.offset >= offset]
                 following = batch.following
-        except (Denied, Unavailable):
+        except Denied, Unavailable:
             self.close()
             raise
         except Refused as error:
@@ -112,8 +108,6 @@ class ClusterTopic:
         That is the first record if older ones were deleted, or the end if a broker without the newest ones became
         leader.
         """
-        from headworks.streams.client.interface import END, START
-
         start_offsets, ends = self._offsets(list(offsets), START), self._offsets(list(offsets), END)
         return {
             partition: min(max(offset, start_offsets[partition]), ends[partition])
@@ -131,8 +125,6 @@ class ClusterTopic:
         }
 
     def _connected(self) -> KafkaClient:
-        from headworks.streams.client.connect import connect
-
         if self._client is None:
             self._client = connect(self._address(), patience_s=0)
         return self._client
@@ -221,7 +213,7 @@ class FollowedTopic(ClusterTopic):
                 self._fetched[partition] = new[partition] = _Arrived(start, records, batch.following)
                 self._next[partition] = batch.following
                 self._is_drained = False
-        except (Denied, Unavailable):
+        except Denied, Unavailable:
             self.close()
             raise
         except Refused as error:

@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from headworks.core.scheduling.data_triggers import event_tasks
 from headworks.errors import Error
@@ -31,10 +31,8 @@ from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
 from headworks.system.scheduling.new_files import FolderWatch, clear
 from headworks.system.scheduling.streams_engine import StreamsEngine
-
-if TYPE_CHECKING:
-    from headworks.streams.client.connect import LastingClient
-    from headworks.system.scheduling.topic_records import TopicWatch
+lazy from headworks.streams.client.connect import LastingClient
+lazy from headworks.system.scheduling.topic_records import TopicWatch  # most platforms have no data trigger
 
 POLL_S = 1.0  # longest interval between polls
 POLL_S_MIN = 0.01  # shortest interval, regardless of the write rate
@@ -146,8 +144,6 @@ class InputWatcher:
             self._inotify.close()
 
     async def _watch(self, key: Key, wake: asyncio.Event) -> None:
-        from headworks.system.scheduling.topic_records import TopicWatch  # most platforms have no data trigger
-
         unit, trigger = key
         watch: InputWatch = (
             TopicWatch(self._read_at[key], unit, trigger)
@@ -258,13 +254,11 @@ class GroupOffsets:
         }
         if not changed:
             return
-        from headworks.streams.client.connect import LastingClient
-
         self._client = self._client or LastingClient(patience_s=0)
         try:
             with self._client.at(streams.place()) as cluster:
                 for group, offsets in changed.items():
                     cluster.commit_offsets(group, offsets)
                     self._written[group] = offsets
-        except (Error, OSError):  # the next call tries again
+        except Error, OSError:  # the next call tries again
             return

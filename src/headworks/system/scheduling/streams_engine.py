@@ -6,17 +6,16 @@ Read next: `topic_source.py`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from headworks.config.cluster_connection import broker_endpoint
 from headworks.model.scheduling.trigger_input import EVENTS_TOPIC
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
 from headworks.nodes import topic_location
 from headworks.nodes.topic_location import TopicLocation, is_triggered_by_shared
-
-if TYPE_CHECKING:
-    from headworks.streams.client.connect import ClusterAddress
-    from headworks.system.scheduling.topic_source import TopicSource
+lazy from headworks.streams.client.connect import ClusterAddress
+lazy from headworks.system.scheduling.cluster_topic import ClusterTopic, FollowedTopic
+lazy from headworks.system.scheduling.topic_source import EventsTopic, FileTopic, TopicSource
 
 
 def undeclared(_: str) -> TopicSpec | None:
@@ -88,9 +87,6 @@ class StreamsEngine(NamedTuple):
 
         The platform's own events are always read from its home.
         """
-        from headworks.system.scheduling.cluster_topic import ClusterTopic, FollowedTopic
-        from headworks.system.scheduling.topic_source import EventsTopic, FileTopic
-
         if topic == EVENTS_TOPIC:
             return EventsTopic(self.home, topic)
         if self.is_remote:

@@ -114,7 +114,7 @@ class FileTopic:
                 self.close()
                 self._kind = kind
             return f"own:{settings['id']}"
-        except (OSError, ValueError, KeyError, TypeError, AttributeError):
+        except OSError, ValueError, KeyError, TypeError, AttributeError:
             return ""
 
     def partitions(self) -> list[str]:

@@ -23,6 +23,7 @@ from headworks.model.stage.home import SourceChange, StageHome, plain_location
 from headworks.nodes import topic_location
 from headworks.streams.epochs import Epoch, with_new_epoch
 from headworks.system.stage import memory as stage_memory
+lazy from headworks.connector_api.registry import parse_address, plain_table
 
 DETACHED = "this node has left its cluster; records are kept until you run `hw node join` or `hw node invite`"
 
@@ -38,7 +39,7 @@ def load(home: Path) -> StageHistory:
     """The stored history. If it is lost, stages ask where to continue."""
     try:
         return msgspec.json.decode((home / Layout.STAGE_HISTORY).read_bytes(), type=StageHistory)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return StageHistory()
 
 
@@ -108,8 +109,6 @@ def _legacy_change(history: StageHistory, unit: UnitSpec) -> SourceChange | None
 
 
 def _source_parts(source: str) -> tuple[str, str]:
-    from headworks.connector_api.registry import parse_address, plain_table
-
     try:
         address = parse_address(source)
     except ValueError:  # a variable stands for several parts

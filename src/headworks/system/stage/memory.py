@@ -23,7 +23,7 @@ def load(home: Path) -> dict[str, dict[str, str]]:
     """The entries by the position name of the stage."""
     try:
         return msgspec.json.decode((home / Layout.STAGE_MEMORY).read_bytes(), type=dict[str, dict[str, str]])
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return {}
 
 

@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+lazy from statistics import median_low
 
 from headworks.errors import Refused
 from headworks.foundation.timeline import timeline_of
@@ -43,11 +44,8 @@ def offset_s(kept: SavedClock | None, of_runs: list[float], newest: float) -> fl
         return kept.offset_s
     now = time.monotonic()
     estimate = time.time() - now + (kept.ahead_s if kept is not None else 0.0)
-    if kept is None and of_runs:
-        from statistics import median_low  # slow to import, needed only after an update
-
-        if abs(median_low(of_runs) - estimate) > TOLERANCE_S:
-            return median_low(of_runs)
+    if kept is None and of_runs and abs(median_low(of_runs) - estimate) > TOLERANCE_S:
+        return median_low(of_runs)
     return max(estimate, newest - now)  # a machine without an RTC battery starts in the past
 
 

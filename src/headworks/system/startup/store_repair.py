@@ -147,7 +147,7 @@ def _platform_name(home: Path) -> str:
     """The platform's name, which `assemble.py` saves beside the store."""
     try:
         return (home / Layout.PLATFORM_NAME).read_text().strip() or home.name
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return home.name
 
 

@@ -264,7 +264,7 @@ def _check(head: Head, data: bytes) -> None:
         return
     try:
         decoded: Any = msgspec.json.decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         decoded = None
     if isinstance(decoded, dict) and decoded.keys() == set(head.headers):
         return

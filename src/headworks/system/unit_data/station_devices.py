@@ -26,6 +26,10 @@ from headworks.system.cluster.exchange_loop import ExchangeLoop, Round, is_rejec
 from headworks.system.cluster.peers import Question
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import start_task
+lazy from headworks.records.doubtful_readings import without_missing
+lazy from headworks.streams.client.connect import connect
+lazy from headworks.streams.client.interface import END
+lazy from headworks.streams.client.last_records import last_records
 
 LISTING = Question("GET", "/v1/devices?limit=5000&redacted=1")
 LISTING_S = 120.0  # the timeout, on a slow link
@@ -142,11 +146,6 @@ class StationDevices:
     def _last_records(
         self, node: str, devices: Iterable[Device], contact_at: float | None
     ) -> dict[tuple[str, str], LatestRecord]:
-        from headworks.records.doubtful_readings import without_missing
-        from headworks.streams.client.connect import connect
-        from headworks.streams.client.interface import END
-        from headworks.streams.client.last_records import last_records
-
         keys = dict[str, set[bytes]]()
         for device in devices:
             keys.setdefault(device.shared_topic, set()).add(device.key.encode())

@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from headworks.config.secrets import with_secrets
 from headworks.errors import Denied, Refused
@@ -46,9 +46,7 @@ from headworks.system.unit_data.shared_data_files import SharedTables
 from headworks.system.unit_data.unit_reports import Reporter
 from headworks.values import Watch
 from headworks.values.embedded import Embedded, open_values
-
-if TYPE_CHECKING:
-    from headworks.values.redis import RedisMirror
+lazy from headworks.values.redis import RedisMirror
 
 STATUS_EVERY_S = 1.0  # minimum interval between status commits; the latest wins
 
@@ -191,8 +189,6 @@ class UnitData:
     def _mirror(self, address: str) -> RedisMirror | None:
         """Create the Redis mirror, or log the reason and return None."""
         try:
-            from headworks.values.redis import RedisMirror
-
             self._redis_problem = ""
             return RedisMirror(self.values, with_secrets(str(self._home), address))
         except ImportError:

@@ -123,7 +123,7 @@ def read(path: Path) -> Reports:
     """Read the file, treating a missing or corrupt one as empty."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=Reports)
-    except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+    except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
         return Reports()
 
 

@@ -54,7 +54,7 @@ class Plant:
                 while await reader.readuntil(b"\r\n\r\n"):
                     await self.before_answer()
                     writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(name), name.encode()))
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 writer.close()
 
         server = await asyncio.start_server(serve, "127.0.0.1", 0, ssl=context)

@@ -76,7 +76,7 @@ class BacnetSession:
         known = self._known.setdefault(device.name, _KnownDevice(Capacity(batch), Capacity(batch)))
         try:
             return await self._read(device, points, known)
-        except (TimeoutError, Unavailable):
+        except TimeoutError, Unavailable:
             known.for_values = Capacity(batch)
             known.for_details = Capacity(batch)
             raise

@@ -101,7 +101,7 @@ class Link:
                 reply = await self._attempt(call)
             except TimeoutError:
                 self._private_until = time.monotonic() + PRIVATE_S
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 await asyncio.sleep(HANDOVER_S)
                 if isinstance(call, Read):  # the trunk may still be serving a request of that process
                     call = replace(call, timeout_s=2 * call.timeout_s)

@@ -138,7 +138,7 @@ class HttpEndpoint:
             raise Unavailable(message, hint="check `token_url`, `client_id`, `client_secret` and `client_auth`")
         try:
             grant = msgspec.json.decode(response.body, type=_Grant, strict=False)
-        except (ValueError, RecursionError, msgspec.DecodeError):
+        except ValueError, RecursionError, msgspec.DecodeError:
             grant = _Grant("")
         if not re.fullmatch(r"[!-~]+", grant.access_token):
             raise Unavailable(

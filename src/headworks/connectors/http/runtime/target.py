@@ -94,6 +94,6 @@ def _content_type(body: bytes) -> str:
         msgspec.json.decode(body.decode(), type=msgspec.Raw)
     except UnicodeDecodeError:
         return "application/octet-stream"
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return TEXT
     return JSON

@@ -279,7 +279,7 @@ def signature_problem(style: str, secret: str, headers: Mapping[str, str], body:
 def _decompressed(body: bytes) -> bytes:
     try:
         body = gzip.GzipFile(fileobj=io.BytesIO(body)).read(BODY_BYTES_MAX + 1)
-    except (OSError, EOFError, zlib.error):
+    except OSError, EOFError, zlib.error:
         raise HTTPException(400, "the body is not valid gzip") from None
     if len(body) > BODY_BYTES_MAX:
         raise HTTPException(413, f"the decompressed body exceeds {BODY_BYTES_MAX:,} bytes")
@@ -299,7 +299,7 @@ async def _read_body(request: Request, reserve: Callable[[int], bool]) -> bytes:
             async for part in request.stream():
                 if has_room and len(body) <= BODY_BYTES_MAX and (has_room := reserve(len(part))):
                     body += part
-    except (TimeoutError, ClientDisconnect):
+    except TimeoutError, ClientDisconnect:
         raise HTTPException(408, f"the body did not arrive within {BODY_S:.0f} s", {"Connection": "close"}) from None
     if len(body) > BODY_BYTES_MAX:
         raise HTTPException(413, f"the body exceeds {BODY_BYTES_MAX:,} bytes")

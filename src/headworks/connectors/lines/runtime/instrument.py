@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from urllib.parse import urlsplit
 
+lazy from serial import Serial
+
 from headworks.connector_api.serial_ports import serial_settings
 from headworks.connectors.lines.runtime.rows import ROW_BYTES_MAX, Row, RowReader
 from headworks.errors import Refused
@@ -167,8 +169,6 @@ def _tcp_connection(address: Address) -> Iterator[Receive]:
 
 @contextmanager
 def _serial_port(address: Address) -> Iterator[Receive]:
-    from serial import Serial
-
     def receive() -> bytes:
         if (waiting := port.in_waiting) >= SERIAL_BUFFER_BYTES:
             raise ConnectionError("its input has overflowed")

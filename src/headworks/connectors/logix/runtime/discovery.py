@@ -87,7 +87,7 @@ def _browse(session: LogixSession, device: Device, runner: asyncio.Runner, point
     warnings = []
     try:
         status = controller.GetTagList().Status
-    except (struct.error, LookupError, ValueError):  # it has stored the symbols before it reads any layout
+    except struct.error, LookupError, ValueError:  # it has stored the symbols before it reads any layout
         status = "the reply is malformed"
         warnings.append("The layouts of some structures could not be read, so their members are omitted.")
     if not controller.TagList and status != "Success":

@@ -42,7 +42,7 @@ async def _interpretations(link: ModbusLink, device: Device, field: ModbusField,
     start, end = field._replace(address=address).span
     try:
         registers = await link.read(device, field.table, start, end - start)
-    except (Refused, Unavailable):
+    except Refused, Unavailable:
         return ["unreadable", *[""] * len(ORDERS)]
     cells = [" ".join(f"{register:04X}" for register in registers[address - start :][: field.width])]
     for order in ORDERS:

@@ -16,6 +16,7 @@ from typing import Any
 from pymodbus import FramerType
 from pymodbus.client import ModbusSerialClient
 from pymodbus.exceptions import ConnectionException
+lazy from serial import Serial
 
 from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
 from headworks.connector_api.serial_ports import serial_settings
@@ -98,8 +99,6 @@ class SerialLink:
             self._closed.wait(2 * LOCK_RETRY_S)  # lets a waiting stage take the port
 
     def _open_port(self) -> ModbusSerialClient:
-        from serial import Serial
-
         options = self._options
         settings: dict[str, Any] = serial_settings(options) | {"timeout": self._timeout_s}
         client = ModbusSerialClient(self._path, framer=FramerType(options["framing"] or "rtu"), **settings)

@@ -121,6 +121,6 @@ def _field_text(record: Record, name: str) -> str:
         text = bytes(_FIELDS.decode(record.value or b"")[name]).decode()
         if text != "null":
             return str(msgspec.json.decode(text)) if text.startswith('"') else text
-    except (msgspec.DecodeError, KeyError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, KeyError, UnicodeDecodeError, RecursionError:
         pass
     raise Refused(f"the record has no value for `{name}`")

@@ -58,7 +58,7 @@ class Progress:
         collected_ms, ahead_ms, floor_ms, omitted_ms = map(int, match.groups()[:4])
         try:
             times_ms = {key: floor_ms + distance for key, distance in _ENTRY.iter_unpack(urlsafe_b64decode(match[5]))}
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             return cls()
         return cls(collected_ms, ahead_ms, floor_ms, omitted_ms, times_ms)
 

@@ -18,7 +18,7 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -36,10 +36,12 @@ from headworks.native.inherited_files import number_of, popen_options
 from headworks.native.programs import popen
 from headworks.stage.trusted_time import trusted_now
 from headworks.unit.calls import Endpoint, call_once
-
-if TYPE_CHECKING:
-    from headworks.history.files.file_index import FileIndex, Summary
-    from headworks.stage.route import Route
+lazy from headworks.history.files.due_files import expired_files, next_merge
+lazy from headworks.history.files.expiry_mark import mark_expired
+lazy from headworks.history.files.file_index import TIME_MIN, FileIndex, Summary
+lazy from headworks.history.files.last_states import update_last_states  # Arrow's functions take much memory
+lazy from headworks.history.series.summaries import SummaryFiles
+lazy from headworks.stage.route import Route
 
 INTERVAL_S_MIN, INTERVAL_S_MAX, FILES_PER_INTERVAL = 5.0, 600.0, 10
 RETRY_INTERVALS_MAX = 6
@@ -102,8 +104,6 @@ class Maintenance:
 
     def _summarise(self) -> None:
         """Trends are right without summaries, so a failure is only logged."""
-        from headworks.history.series.summaries import SummaryFiles
-
         if not isinstance(storage := self._storage, DirectoryStorage):
             return
         try:
@@ -130,9 +130,6 @@ class Maintenance:
 
     def run_once(self) -> None:
         """Do all work that is due. A recompute can take its turn between two merges."""
-        from headworks.history.files.due_files import next_merge
-        from headworks.history.files.file_index import FileIndex
-
         self._blocked_s, storage = 0.0, self._storage
         if not isinstance(storage, DirectoryStorage):
             self._expire(FileIndex(storage), nullcontext())
@@ -153,8 +150,6 @@ class Maintenance:
 
     def _expire(self, index: FileIndex, unobserved: AbstractContextManager[None]) -> list[StoredFile]:
         """Returns the writer's remaining files. A damaged one is reported after the others have been deleted."""
-        from headworks.history.files.due_files import expired_files
-
         listed = self._storage.list_files()
         writers = same_writers(self._storage, listed, writer_of(self._route.target_group))
         summaries, damage = dict[StoredFile, "Summary"](), None
@@ -186,9 +181,6 @@ class Maintenance:
 
     def _delete(self, expired: dict[StoredFile, Summary]) -> None:
         """The mark is written first, unless the storage is too full. Rows of a wrong clock cannot move it far."""
-        from headworks.history.files.expiry_mark import mark_expired
-        from headworks.history.files.file_index import TIME_MIN
-
         before_ms = max((summary.newest_ms + 1 for summary in expired.values() if summary.rows), default=TIME_MIN)
         before_ms = min(before_ms, round((time.time() - self._keep_s) * 1000))
         self._keep_last_states(expired, before_ms)
@@ -201,8 +193,6 @@ class Maintenance:
 
     def _keep_last_states(self, expired: Iterable[StoredFile], before_ms: int) -> None:
         """If the disk is full, the files must go anyway. Reports then find that the states are outdated."""
-        from headworks.history.files.last_states import update_last_states  # Arrow's functions take much memory
-
         storage = self._storage
         try:
             if _has_signals() or read_journal(storage).corrections:

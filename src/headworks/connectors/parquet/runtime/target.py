@@ -53,6 +53,7 @@ from headworks.stage.notices import Notices
 from headworks.stage.route import Route
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
+lazy from headworks.history.files.file_contents import schema_of
 
 if find_spec("pyarrow") is None:  # or the stage would fail only at its first file
     raise ModuleNotFoundError("No module named 'pyarrow'", name="pyarrow")
@@ -126,8 +127,6 @@ class ParquetTarget:
 
     def head(self) -> Head:
         """Read the latest commit, without disturbing the writer."""
-        from headworks.history.files.file_contents import schema_of
-
         self.load()
         return Head(self._number, self.written, schema_of(self._footer))
 

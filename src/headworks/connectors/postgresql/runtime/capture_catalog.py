@@ -280,7 +280,7 @@ class CaptureCatalog:
         if statements := [statement for table in captured.tables for statement in _full_identities(table)]:
             try:
                 self._alter(statements)
-            except (Denied, Unavailable):
+            except Denied, Unavailable:
                 self._database.commit()  # ends the failed transaction
                 return f"an update in a new partition would cause a new snapshot; run {'; '.join(statements)}"
         return ""

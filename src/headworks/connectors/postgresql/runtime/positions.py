@@ -9,6 +9,7 @@ from headworks.model.stage.home import plain_location
 from headworks.stage.positions.table_slots import TableSlots
 from headworks.stage.positions.writer import Location
 from headworks.stage.route import Route
+lazy from headworks.connectors.postgresql.runtime.database import PostgresqlDatabase
 
 _LOCAL_HOST = re.compile(r"(localhost|127[.\d]+|\[::1\]|%2f[^/]*|\.)?(:\d+)?(/.*)?", re.IGNORECASE)
 _REMOTE_OPTION = re.compile(r"[?&]host(addr)?=(?!/|%2f|localhost|127\.|::1)", re.IGNORECASE)
@@ -17,8 +18,6 @@ _MAY_IDENTIFY = "select 1 from pg_proc where proname = 'pg_control_system' and h
 
 def locate_postgresql(route: Route) -> Location:
     """A database is identified by its name and the system identifier, which physical replicas share."""
-    from headworks.connectors.postgresql.runtime.database import PostgresqlDatabase
-
     url = route.source.place
     identity = plain_location(route.source)
     is_local = _LOCAL_HOST.fullmatch(identity) and not _REMOTE_OPTION.search(url)
@@ -32,6 +31,4 @@ def locate_postgresql(route: Route) -> Location:
 
 def postgresql_slots(route: Route) -> TableSlots:
     """The slots of a PostgreSQL target."""
-    from headworks.connectors.postgresql.runtime.database import PostgresqlDatabase
-
     return TableSlots(PostgresqlDatabase(route.target.place), route)

@@ -157,7 +157,7 @@ def _json(binding: Binding, value: Any) -> str:
 def _is_json(text: str) -> bool:
     try:
         msgspec.json.decode(text, type=msgspec.Raw)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
     return True
 
@@ -195,7 +195,7 @@ def _timestamp(binding: Binding, value: Any) -> str:
             moment, is_exact = datetime.fromisoformat(value), not _is_too_precise(column, value)
             if moment.tzinfo and column.type == TIMESTAMP:  # the server would ignore the offset
                 moment = moment.astimezone(UTC)
-        except (TypeError, ValueError, OverflowError):  # the server also reads `infinity` and years BC
+        except TypeError, ValueError, OverflowError:  # the server also reads `infinity` and years BC
             return _time(binding, value)
     if column.type == "date" and moment.time() != time():
         raise Inexact(value)

@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from headworks.errors import Error, Unavailable
 from headworks.streams.access import AccessFile, ExternalAddress
@@ -21,9 +20,8 @@ from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.broker.server.peer_user import Peer
 from headworks.streams.broker.usage import Limit
 from headworks.streams.log.open_files import own_shares
-
-if TYPE_CHECKING:
-    from headworks.streams.broker.server.tls_proxy import TlsProxy
+lazy from headworks.streams.broker.server.tls_proxy import TlsProxy
+lazy from headworks.streams.certificate import server_context, valid_until
 
 WARNED_S = 14 * 24 * 3600  # warn this long before a certificate expires
 DAY_S = 24 * 3600
@@ -57,9 +55,6 @@ class ExternalListener:
                 self._problem = error.message
 
     def _follow(self, settings: ExternalAddress) -> None:
-        from headworks.streams.broker.server.tls_proxy import TlsProxy
-        from headworks.streams.certificate import server_context, valid_until
-
         try:
             status = [Path(path).stat() for path in (settings.certificate, settings.key)]
         except OSError as error:

@@ -135,5 +135,5 @@ def _may_have_gaps(home: Path, directory: Path) -> bool:
         if "compact" in str(metadata["configs"].get("cleanup.policy")):
             return True
         return int(json.loads((directory / STATE_NAME).read_text(encoding="utf-8"))["cleaned_to"]) > 0
-    except (OSError, ValueError, KeyError, TypeError, AttributeError):
+    except OSError, ValueError, KeyError, TypeError, AttributeError:
         return True  # unknown

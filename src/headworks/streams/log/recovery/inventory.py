@@ -127,7 +127,7 @@ def current_segments(directory: Path) -> list[int]:
     """
     try:
         groups = json.loads(read_file(directory / PLAN_NAME))
-    except (FileNotFoundError, ValueError):  # without a plan nothing is replaced
+    except FileNotFoundError, ValueError:  # without a plan nothing is replaced
         groups = []
     replaced = {
         int(base)
@@ -154,7 +154,7 @@ def _point(directory: Path) -> RecoveryPoint | None:
 def _start(directory: Path) -> int:
     try:
         return int(read_file(directory / START_NAME))
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0
 
 
@@ -162,7 +162,7 @@ def _state(directory: Path) -> dict[str, Any] | None:
     try:
         data = json.loads(read_file(directory / STATE_NAME))
         return data if data["schema"] == SCHEMA and data["offset"] >= 0 and data["sizes"] is not None else None
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
     except OSError as error:
         if is_exhausted(error):  # it exists, and callers must not treat it as missing

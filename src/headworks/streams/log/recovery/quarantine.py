@@ -31,6 +31,7 @@ from headworks.streams.log.recovery.scan import (
     scan_past_damage,
 )
 from headworks.streams.log.segment import INDEX, TIMES, base_offsets, path_of, reading
+lazy from headworks.streams.log.compaction import rewrite_batch
 
 SUFFIX = ".damaged"
 REQUEST_NAME = "heal"  # if this file exists, the next writer checks all segments
@@ -48,8 +49,6 @@ class DamagedRange(NamedTuple):
 
     def batch(self) -> ScannedBatch:
         """Build the empty batch that replaces this range and spans its offsets."""
-        from headworks.streams.log.compaction import rewrite_batch  # needed only after corruption
-
         first, last_delta, time_ms = self.offsets.start, len(self.offsets) - 1, self.time_ms
         data = rewrite_batch(BatchHeader(first, 0, 0, 2, 0, 0, last_delta, time_ms, time_ms, -1, -1, -1, 0), [], None)
         header = read_header(data)

@@ -20,6 +20,7 @@ from headworks.system.api.request_body import body_of, is_set
 from headworks.system.cluster.members import not_found
 from headworks.system.cluster.membership import ONE_NODE
 from headworks.system.replicas.guards import hand_over_leaders, protect_from_drain
+lazy from headworks.nodes.calls import call
 
 BODY_BYTES_MAX = 1000
 
@@ -103,8 +104,6 @@ async def accept(context: ApiContext, http: Http) -> AssignmentShape:
     if membership.apps is None or membership.identity is None or membership.members is None:
         raise _standalone_error()
     if name != membership.apps.name:
-        from headworks.nodes.calls import call
-
         if name not in membership.members.seen:
             raise not_found(name)
         identity, peer = membership.identity, Peer(name, membership.peers.address_of(name))

@@ -11,6 +11,7 @@ from headworks.errors import Refused
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, calling_edge
+lazy from headworks.system.cluster.edge.edge_kafka import create_account
 
 BODY_BYTES_MAX = 4096
 
@@ -31,8 +32,6 @@ class KafkaAccount(msgspec.Struct, frozen=True):
 @endpoint("POST", "/v1/nodes/kafka/account", role="admin", body=KafkaPassword, edges=True)
 async def register_kafka_account(context: ApiContext, http: Http) -> KafkaAccount:
     """Set the calling edge node's password in the hosted Kafka cluster."""
-    from headworks.system.cluster.edge.edge_kafka import create_account
-
     body = await body_of(http, KafkaPassword, BODY_BYTES_MAX)
     if (edge := calling_edge(http)) is None:
         raise Refused("cannot create a Kafka user: the caller is not an edge node", hint="use `bind:` in a unit")

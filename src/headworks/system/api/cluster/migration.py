@@ -13,6 +13,8 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of
 from headworks.system.cluster.membership import ONE_NODE
+lazy from headworks.streams.broker.journal_topics import is_reserved
+lazy from headworks.system.cluster.peers import Question
 
 PATH = "/v1/nodes/topics/migration"
 BODY_BYTES_MAX = 1 << 20
@@ -54,8 +56,6 @@ async def node_migration(context: ApiContext, http: Http) -> NodeMigration:
 @endpoint("POST", PATH, role="admin", body=MigrationBody)
 async def advance_migration(context: ApiContext, http: Http) -> MigrationShape:
     """Pause or switch the topics for a running `hw topic migrate`, and show the state of all servers."""
-    from headworks.system.cluster.peers import Question
-
     body, shared, members = (
         await body_of(http, MigrationBody, BODY_BYTES_MAX),
         context.node_topics.shared,
@@ -81,8 +81,6 @@ async def advance_migration(context: ApiContext, http: Http) -> MigrationShape:
 
 
 def _obstacles(context: ApiContext) -> list[str]:
-    from headworks.streams.broker.journal_topics import is_reserved
-
     spec, role = context.controller.state.spec, context.broker.topic_place.role
     obstacles = [] if find_spec("confluent_kafka") else ["the `kafka` extra of Headworks is not installed"]
     if spec is None or role == "own":

@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 import msgspec
 from starlette.responses import PlainTextResponse, Response
@@ -34,9 +34,10 @@ from headworks.system.cluster.membership import ONE_NODE, JoinedNode, Nodes, Set
 from headworks.system.cluster.store.store_location import STORE_UNITS_PATH, StoreNotice, StoreUnits
 from headworks.system.replicas.guards import protect_quorums
 from headworks.system.secrets.queued_secrets import discard_queued
-
-if TYPE_CHECKING:
-    from headworks.system.cluster.store.cluster_store import ClusterStore
+lazy from headworks.system.cluster.store.cluster_store import ClusterStore
+lazy from headworks.system.cluster.store.store_move import SWITCH_S, move_store, probe_location
+lazy from headworks.system.cluster.store.store_recovery import recover_store
+lazy from headworks.system.cluster.store.store_server import local_units, version_warning
 
 BODY_BYTES_MAX = 64 * 1024
 
@@ -355,15 +356,11 @@ def _cluster_store(context: ApiContext) -> ClusterStore:
 async def move(context: ApiContext, http: Http) -> StorePlaceShape:
     """Migrate the cluster store to another location."""
     shared, body = _cluster_store(context), await body_of(http, NewPlace, BODY_BYTES_MAX)
-    from headworks.system.cluster.store.store_move import move_store
-
     await move_store(shared, body.address, replacing=body.replace, force=body.force)
     return await _describe_store(shared)
 
 
 async def _describe_store(shared: ClusterStore) -> StorePlaceShape:
-    from headworks.system.cluster.store.store_server import version_warning
-
     return StorePlaceShape(shared.place.address, shared.place.node, await version_warning(shared))
 
 
@@ -377,8 +374,6 @@ async def store_server(context: ApiContext, http: Http) -> StorePlaceShape:
 @endpoint("GET", STORE_UNITS_PATH, role="admin", nodes=True)
 async def store_units(context: ApiContext, http: Http) -> StoreUnits:
     """List the units of an app that serve the cluster store on this node."""
-    from headworks.system.cluster.store.store_server import local_units
-
     shared, state, app = _cluster_store(context), context.controller.state, http.path_params["app"]
     return StoreUnits(await asyncio.to_thread(local_units, shared.home, state, shared.place.address, app))
 
@@ -398,8 +393,6 @@ async def place(context: ApiContext, http: Http) -> StoreNotice:
 @endpoint("POST", STORE_PATH, role="admin", query=("check",), body=StoreNotice, nodes=True)
 async def follow(context: ApiContext, http: Http) -> StoreNotice:
     """Switch to the cluster store's new location; `check=1` only tests access."""
-    from headworks.system.cluster.store.store_move import SWITCH_S, probe_location
-
     shared, notice = _cluster_store(context), await body_of(http, StoreNotice, BODY_BYTES_MAX)
     if is_set(http, "check"):
         return await probe_location(shared, notice)
@@ -431,8 +424,6 @@ async def confirm_location(context: ApiContext, http: Http) -> ConfirmedLocation
 @endpoint("POST", f"{STORE_PATH}/recovery", role="admin")
 async def recover_hosted_store(context: ApiContext, http: Http) -> ConfirmedLocation:
     """Recover a hosted cluster store that has lost its majority into this node's embedded store."""
-    from headworks.system.cluster.store.store_recovery import recover_store
-
     shared = _store_node(context).cluster_store
     await recover_store(shared, context.controller.state, list(context.nodes.peers.names))
     return ConfirmedLocation(shared.place.number, shared.place.address, shared.place.node)

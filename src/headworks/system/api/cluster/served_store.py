@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
+
+lazy from starlette.websockets import WebSocket
 
 from headworks.system.api.request_body import calling_edge
-
-if TYPE_CHECKING:
-    from starlette.websockets import WebSocket
-
-    from headworks.store.engine import Engine
-    from headworks.system.api.context import ApiContext
-    from headworks.system.cluster.membership import JoinedNode
+lazy from headworks.store.engine import Engine
+lazy from headworks.store.served import serve
+lazy from headworks.system.api.context import ApiContext
+lazy from headworks.system.cluster.edge.edge_store import EdgeView
+lazy from headworks.system.cluster.membership import JoinedNode
 
 EDGE_DISCOVERY_S = 5.0  # for this server to learn of a new edge node, or to read the releases after its start
 NOT_HERE = 1008  # the WebSocket close code
@@ -31,8 +30,6 @@ def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
         if engine is None:
             await socket.close(NOT_HERE, "this node does not hold the cluster store")
             return
-        from headworks.store.served import serve
-
         await serve(engine, _Messages(socket))
 
     return store
@@ -52,8 +49,6 @@ def tunnel_endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None
 
 async def _edge_view(node: JoinedNode | None, edge: str) -> Engine | None:
     """The restricted store, or None if this server cannot determine the permissions."""
-    from headworks.system.cluster.edge.edge_store import EdgeView
-
     if node is None or node.identity.edge:
         return None
     store, grants = node.cluster_store, node.apps.edges

@@ -204,7 +204,7 @@ class UnitConnection(WebSocketConnection):
     async def _report(self, message: ReportMessage) -> None:
         try:
             data = base64.b64decode(message.report, validate=True) if message.base64 else message.report.encode()
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             raise Refused("cannot decode the report: invalid base64") from None
         report = unit_reports.reported(data, self._caller.run, self._context.clock.now().wall, message.id[:100])
         await self._unit_data.reporter.write(self._caller.instance, report)

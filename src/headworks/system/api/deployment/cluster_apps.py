@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -39,10 +38,7 @@ from headworks.system.api.deployment.app_shapes import (
 from headworks.system.api.deployment.release_plan import plan_waves, release_settings
 from headworks.system.api.events.recording import attach_plan
 from headworks.system.requests import validate_release
-
-if TYPE_CHECKING:
-    from headworks.system.cluster.apps.cluster_apps import ClusterApps
-
+lazy from headworks.system.cluster.apps.cluster_apps import ClusterApps
 
 REASONS_MAX = 5  # per app
 STORE_WAIT_S = 5.0  # how long a change waits for an unavailable cluster store

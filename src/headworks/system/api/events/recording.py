@@ -85,7 +85,7 @@ def origin_in(text: str | bytes) -> Origin:
     """Decode a reported origin. An invalid one must not prevent the change."""
     try:
         return msgspec.json.decode(text, type=Origin)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return Origin()
 
 

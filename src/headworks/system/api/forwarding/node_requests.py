@@ -45,7 +45,7 @@ async def answer(context: ApiContext, declared: Endpoint, http: Http) -> Any:
     try:
         body = msgspec.json.decode(data, type=dict[str, Any])
         targets = msgspec.convert(body.get("targets", []), list[str])
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return await declared.handler(context, _rebuild_request(http, data))  # the handler reports the error
     change = _Change(context, declared, http, body)
     words = await change.words(targets)

@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from starlette.responses import PlainTextResponse
 
@@ -30,6 +29,9 @@ from headworks.system.processes.broker import Broker
 from headworks.system.processes.declared_topics import DeclaredTopics
 from headworks.system.proxy import traffic
 from headworks.system.views.snapshot import Snapshot, counts, is_met
+lazy from headworks.streams.client import group_offsets
+lazy from headworks.streams.client.connect import ClusterAddress, connect
+lazy from headworks.streams.client.interface import END
 
 LIMIT_METRICS = {
     "headworks_unit_memory_limit_bytes": ("gauge", "`limits.memory` of the run"),
@@ -40,8 +42,6 @@ LIMIT_METRICS = {
     "headworks_unit_cpu_throttled_seconds_total": ("counter", "Time during which the run was held to its CPU limit"),
     "headworks_unit_forks_denied_total": ("counter", "New processes and threads denied by the run's limit"),
 }
-if TYPE_CHECKING:
-    from headworks.streams.client.connect import ClusterAddress
 
 METRICS = {
     "headworks_conditions": ("gauge", "Current conditions, except those that are expected to pass; 0 when healthy"),
@@ -208,10 +208,6 @@ async def _topic_samples(broker: Broker, topics: DeclaredTopics) -> list[Sample]
 
 def _offsets(address: ClusterAddress) -> list[Sample]:
     """Fetch end offsets and consumer lag. Blocking."""
-    from headworks.streams.client import group_offsets
-    from headworks.streams.client.connect import connect
-    from headworks.streams.client.interface import END
-
     with connect(address, 0.0) as cluster:
         partitions = [(name, part.number) for name, topic in cluster.topics().items() for part in topic.partitions]
         ends, _ = cluster.offsets_and_damage(

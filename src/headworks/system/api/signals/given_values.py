@@ -39,7 +39,7 @@ def parse_named(data: bytes) -> Sorted:
     """Parse `{"plc.level": 1.62, …}`. Raises Refused if the data is not an object."""
     try:
         return [_to_reading(name, value) for name, value in _by_name.decode(data).items()], {}
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raws = read_as(dict[str, msgspec.Raw], data)
     readings, refused = [], {}
     for name, raw in raws.items():
@@ -54,7 +54,7 @@ def salvage_readings(text: str | bytes) -> Sorted | None:
     """Salvage the readings of a message that failed to decode. Returns None if it is not a `values` message."""
     try:
         raws = msgspec.json.decode(text, type=_Loose).values
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     readings, refused = [], {}
     for number, raw in enumerate(raws, 1):
@@ -73,7 +73,7 @@ def _name_in(raw: msgspec.Raw) -> str:
     try:
         first = msgspec.json.decode(raw, type=list[msgspec.Raw])[0]
         return msgspec.json.decode(first, type=str)[:NAME_MAX]
-    except (msgspec.DecodeError, RecursionError, IndexError):
+    except msgspec.DecodeError, RecursionError, IndexError:
         return ""
 
 

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.streaming.records import with_client
-
-if TYPE_CHECKING:
-    from headworks.streams.client.interface import KafkaClient
+lazy from headworks.streams.client.dead_letter_backlog import first_pending, pending_dead_letters
+lazy from headworks.streams.client.dead_letters import topic_for
+lazy from headworks.streams.client.interface import KafkaClient
 
 
 class DeadLetterBacklog(msgspec.Struct, frozen=True):
@@ -29,9 +27,6 @@ async def dead_letter_backlog(context: ApiContext, http: Http) -> DeadLetterBack
 
 
 def _backlog(client: KafkaClient, source: str) -> DeadLetterBacklog:
-    from headworks.streams.client.dead_letter_backlog import first_pending, pending_dead_letters
-    from headworks.streams.client.dead_letters import topic_for
-
     name = topic_for(source)
     if (topic := client.topics().get(name)) is None:
         return DeadLetterBacklog(0, {})

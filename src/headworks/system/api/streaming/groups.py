@@ -7,7 +7,6 @@ submits exactly those. The user therefore sees the offsets at which the group wi
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -20,10 +19,8 @@ from headworks.system.api.request_body import body_of, caller_of, number
 from headworks.system.api.streaming.group_readers import stage_runs, unit_of_group
 from headworks.system.api.streaming.records import TIME_MAX, partitions_of, with_client
 from headworks.system.api.supervision.requests import sanitize_text
-
-if TYPE_CHECKING:
-    from headworks.streams.client.interface import KafkaClient, TopicPartition
-
+lazy from headworks.streams.client import group_offsets
+lazy from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
 
 LISTED_MAX = 20  # partitions listed in an event's text
 OFFSETS_MAX = 1000  # partitions in its data
@@ -97,8 +94,6 @@ async def listed(context: ApiContext, http: Http) -> GroupPage:
 
 def page_of_groups(client: KafkaClient, filter_text: str, part: slice, *, by_lag: bool) -> GroupPage:
     """Return the slice `part` of the groups whose names contain `filter_text`."""
-    from headworks.streams.client import group_offsets
-
     names = [name for name in group_offsets.readers(client) if filter_text in name]
     behind: dict[str, dict[str, int]] = {name: {} for name in (names if by_lag else names[part])}
     for lag in group_offsets.lags(client, behind):
@@ -123,9 +118,6 @@ async def preview(context: ApiContext, http: Http) -> GroupMove:
     offset = int(number(http, "offset", 0, 2**62)) if "offset" in query else None
 
     def move_offsets(client: KafkaClient) -> GroupMove:
-        from headworks.streams.client import group_offsets
-        from headworks.streams.client.interface import END, START
-
         group_offsets.check_movable(group)
         partitions_of(client, topic)
         time_ms = int(since * 1000) if since is not None else START if start == "start" else END
@@ -147,8 +139,6 @@ async def move(context: ApiContext, http: Http) -> GroupMove:
         raise Conflict(f"cannot reset the offsets of {group}: its stage is running", hint=hint, code="members")
 
     def work(client: KafkaClient) -> GroupMove:
-        from headworks.streams.client import group_offsets
-
         group_offsets.check_movable(group)
         offsets = _validated_offsets(client, body)
         group_offsets.check_no_members(client, group, hint)
@@ -180,8 +170,6 @@ def _event(done: GroupMove, unit: str | None, by: str, at: float) -> HistoryEven
 
 def _validated_offsets(client: KafkaClient, body: NewOffsets) -> dict[TopicPartition, int]:
     """Return the requested offsets. Raises Refused for an unknown partition or an offset out of range."""
-    from headworks.streams.client.interface import END, START
-
     existing = set(partitions_of(client, body.topic))
     requested = {(body.topic, number): offset for number, offset in body.offsets.items()}
     if not requested or not requested.keys() <= existing:

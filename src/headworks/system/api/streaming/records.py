@@ -14,7 +14,7 @@ import base64
 import heapq
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import TYPE_CHECKING, Literal, TypeVar
+from typing import Literal, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -29,11 +29,13 @@ from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import is_set, number
 from headworks.system.api.streaming.group_readers import Reader, buffering_stages, describe_group
 from headworks.system.api.streaming.record_search import Found, Search
-
-if TYPE_CHECKING:
-    from headworks.streams.client.group_offsets import Lag
-    from headworks.streams.client.interface import KafkaClient, TopicPartition
-    from headworks.streams.log.record_batch import Record
+lazy from headworks.streams.client import group_offsets
+lazy from headworks.streams.client.connect import connect
+lazy from headworks.streams.client.embedded import EmbeddedClient
+lazy from headworks.streams.client.group_offsets import Lag, records_between
+lazy from headworks.streams.client.interface import COUNT, END, START, KafkaClient, TopicPartition
+lazy from headworks.streams.declared_readers import is_internal
+lazy from headworks.streams.log.record_batch import Record
 
 T = TypeVar("T")
 RETRY_TIMEOUT_S = 2.0
@@ -108,9 +110,6 @@ class GroupTopics:
 
     def lags(self, client: KafkaClient, topics: Collection[str]) -> list[Lag]:
         """Return the lag of all groups that consume these topics, and possibly of others. Callable from any thread."""
-        from headworks.streams.client import group_offsets
-        from headworks.streams.declared_readers import is_internal
-
         if (exact := client.groups_of_topics(sorted(topics))) is not None:
             return group_offsets.lags(client, [name for name in exact if not is_internal(name)])
         names, now = group_offsets.readers(client), time.monotonic()
@@ -224,8 +223,6 @@ async def with_client(context: ApiContext, operation: Callable[[KafkaClient], T]
         raise Unavailable(f"cannot read topics: {problem or 'the broker is not running'}", code="no_broker")
 
     def work() -> T:
-        from headworks.streams.client.connect import connect
-
         with connect(broker.place(), RETRY_TIMEOUT_S) as client:
             return operation(client)
 
@@ -234,9 +231,6 @@ async def with_client(context: ApiContext, operation: Callable[[KafkaClient], T]
 
 def _uses(client: KafkaClient, is_wanted: Callable[[str], bool], *, by_lag: bool = False) -> tuple[list[TopicUse], int]:
     """Return the first matching topics, by name or by lag, and the total number of matches."""
-    from headworks.streams.client.embedded import EmbeddedClient
-    from headworks.streams.client.interface import COUNT, END, START
-
     topics = {name: topic for name, topic in client.topics().items() if is_wanted(name)}
     lags = _group_topics.lags(client, set(topics if by_lag else sorted(topics)[:TOPICS_MAX]))
     largest = _largest_lags(lags) if by_lag else {}
@@ -273,8 +267,6 @@ def _uses(client: KafkaClient, is_wanted: Callable[[str], bool], *, by_lag: bool
 
 def rates_of(client: KafkaClient, ends: Mapping[TopicPartition, int]) -> dict[str, float]:
     """Return each topic's records per second over the last minute, given its partitions' end offsets."""
-    from headworks.streams.client.group_offsets import records_between
-
     before, _ = client.offsets_and_damage(list(ends), int((time.time() - RATE_S) * 1000))
     starts = [(partition, before.get(partition, end)) for partition, end in ends.items()]
     new: dict[str, int] = {}
@@ -300,15 +292,11 @@ def partitions_of(client: KafkaClient, topic: str) -> list[TopicPartition]:
 
 
 def _has_offset(client: KafkaClient, partition: TopicPartition, offset: int) -> bool:
-    from headworks.streams.client.interface import END, START
-
     return client.offsets([partition], START)[partition] <= offset < client.offsets([partition], END)[partition]
 
 
 def _search(client: KafkaClient, topic: str, http: Http) -> Search:
     """Build the search from the query parameters."""
-    from headworks.streams.client.interface import END, START
-
     query, partitions = http.query_params, partitions_of(client, topic)
     if "partition" in query:
         partitions = [

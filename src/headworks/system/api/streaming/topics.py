@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 import msgspec
 
@@ -20,9 +20,7 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, unit_of
 from headworks.system.cluster.membership import ONE_NODE
 from headworks.system.processes.actual_topics import actual_topics
-
-if TYPE_CHECKING:
-    from headworks.system.cluster.topics.cluster_topics import ClusterTopics
+lazy from headworks.system.cluster.topics.cluster_topics import ClusterTopics, with_records
 
 BODY_BYTES_MAX = 1024
 NAMES_MAX = 5
@@ -184,8 +182,6 @@ def _confirmation_required(text: str) -> Conflict:
 
 
 async def _with_records(context: ApiContext) -> list[str]:
-    from headworks.system.cluster.topics.cluster_topics import with_records
-
     return await asyncio.to_thread(lambda: sorted(set(with_records(Path(context.home)))))
 
 

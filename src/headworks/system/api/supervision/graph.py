@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 import msgspec
 
@@ -29,10 +29,11 @@ from headworks.system.api.request_body import is_set, number
 from headworks.system.api.streaming.group_readers import buffering_stages, is_late, renamed_stage
 from headworks.system.api.streaming.records import rates_of
 from headworks.system.views.snapshot import Snapshot, actual_state
-
-if TYPE_CHECKING:
-    from headworks.streams.client.interface import KafkaClient, TopicPartition
-    from headworks.system.processes.broker import Broker
+lazy from headworks.streams.client import group_offsets
+lazy from headworks.streams.client.connect import connect
+lazy from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+lazy from headworks.streams.log.record_batch import header_text
+lazy from headworks.system.processes.broker import Broker
 
 NODES_MAX = 80  # more would be unreadable; `around` selects a different part
 TOPICS_MAX = 200
@@ -190,10 +191,6 @@ def near(edges: Iterable[Edge], start: str, steps: int) -> set[str]:
 
 def _flows(broker: Broker, units: Mapping[str, UnitSpec], buffering: set[str]) -> tuple[list[Edge], dict[str, float]]:
     """Return the current consumer and producer edges, and the rate of each topic. Blocking."""
-    from headworks.streams.client import group_offsets
-    from headworks.streams.client.connect import connect
-    from headworks.streams.client.interface import END
-
     with connect(broker.place(), BROKER_TIMEOUT_S) as client:
         topics = client.topics()
         shown = [name for name in sorted(topics) if not name.startswith("__") and not is_reserved(name)][:TOPICS_MAX]
@@ -212,9 +209,6 @@ def _flows(broker: Broker, units: Mapping[str, UnitSpec], buffering: set[str]) -
 
 def _writers(client: KafkaClient, ends: Mapping[TopicPartition, int], units: Mapping[str, UnitSpec]) -> Iterable[Edge]:
     """Infer the producers from the newest record of each partition."""
-    from headworks.streams.client.interface import START
-    from headworks.streams.log.record_batch import header_text
-
     starts = client.offsets_and_damage(list(ends), START)[0]
     newest = {partition: end - 1 for partition, end in ends.items() if starts.get(partition, end) < end}
     producers = set()

@@ -13,7 +13,6 @@ import asyncio
 import os
 import shlex
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -27,9 +26,7 @@ from headworks.model.state import Instance, Request, State
 from headworks.names import instance_of, short
 from headworks.system.scheduling.streams_engine import StreamsEngine
 from headworks.system.scheduling.topic_records import reread
-
-if TYPE_CHECKING:
-    from headworks.system.api.context import ApiContext
+lazy from headworks.system.api.context import ApiContext
 
 LAST = "last"  # the newest failed run that has not been rerun
 SEARCHED_RUNS_MAX = 1000  # failed runs of a unit to search for it

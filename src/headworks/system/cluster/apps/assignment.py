@@ -119,7 +119,7 @@ class OwnAssignment:
                     continue
                 assignment = self.with_moving(app, self.known.share.apps.get(app))
                 settled = await self._reconcile_app(app, assignment) and settled
-        except (Error, OSError):
+        except Error, OSError:
             if self.stuck_with() is not None:  # the leader must learn that this node is stuck
                 await self._report(settled=False)
             raise
@@ -260,7 +260,7 @@ class OwnAssignment:
             try:
                 async with asyncio.timeout(PUBLISH_TIMEOUT_S):
                     await self._store.status()
-            except (Error, TimeoutError):
+            except Error, TimeoutError:
                 self._unheld_at |= dict.fromkeys(names, self._controller.now().wall)
 
     def _check(self, event: Change) -> None:

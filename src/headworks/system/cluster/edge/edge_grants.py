@@ -30,6 +30,7 @@ from headworks.model.stage.specs import SHARED, Address, group_of
 from headworks.streams.access import BrokerUser
 from headworks.system.cluster.apps.app_registry import AppRegistry
 from headworks.system.cluster.members import Member, Members
+lazy from headworks.host.releases.build_records import read_notes  # loads tarfile, which would delay startup
 
 NODE = "${node}"
 EMPTY_GRANT = EdgeGrant()
@@ -98,8 +99,6 @@ class EdgeGrants:
 
 def release_access(home: str, release: Release) -> ReleaseAccess:
     """The resources of a prepared release, without the platform's own Kafka credentials. Reads files."""
-    from headworks.host.releases.build_records import read_notes  # loads tarfile, which would delay startup
-
     build_secrets = read_notes(AppFolder(Path(home), release.app), release.name).secrets
     return ReleaseAccess(
         {

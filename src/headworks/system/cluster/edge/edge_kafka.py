@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -24,9 +23,7 @@ from headworks.system.cluster.membership import JoinedNode, Nodes
 from headworks.system.cluster.peers import Question, decode_response
 from headworks.system.cluster.topics.hosted_topics import EDGE_SECRET, admin_connection
 from headworks.system.loop.tasks import repeat
-
-if TYPE_CHECKING:
-    from headworks.streams.kafka.accounts import KafkaAccounts
+lazy from headworks.streams.kafka.accounts import KafkaAccounts
 
 ACCOUNT_PATH = "/v1/nodes/kafka/account"
 USER_PREFIX = "edge."
@@ -115,7 +112,6 @@ def _accounts(home: str) -> KafkaAccounts:
     if (connection := admin_connection(home)) is None:
         raise Unavailable("cannot manage the Kafka users of edge nodes: this server does not use hosted Kafka yet")
     try:
-        from headworks.streams.kafka.accounts import KafkaAccounts
+        return KafkaAccounts(connection)
     except ImportError:
         raise Unavailable("cannot manage the Kafka users of edge nodes: the extra `kafka` is missing") from None
-    return KafkaAccounts(connection)

@@ -16,7 +16,7 @@ import random
 import socket
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -31,9 +31,7 @@ from headworks.nodes.nginx import listener_address
 from headworks.nodes.openssh import LOOPBACK, SshProcess
 from headworks.store.link import Connection, close
 from headworks.system.loop.tasks import start_task
-
-if TYPE_CHECKING:
-    from headworks.system.cluster.members import Members
+lazy from headworks.system.cluster.members import Members
 
 SETUP_S = 120.0
 POLL_S = 1.0  # for local conditions only

@@ -12,6 +12,15 @@ from base64 import urlsafe_b64encode
 from functools import lru_cache
 from pathlib import Path
 
+lazy from cryptography.hazmat.primitives.asymmetric import ec
+lazy from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+    load_pem_private_key,
+)
+
 from headworks.config.secret_files import SecretFiles
 from headworks.home import Layout
 from headworks.model.supervision.proxy import ACCOUNT_SECRET
@@ -21,9 +30,6 @@ _creation = threading.Lock()
 
 def new_key() -> bytes:
     """A P-256 key in PEM format."""
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-
     return ec.generate_private_key(ec.SECP256R1()).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
@@ -35,15 +41,13 @@ def account_thumbprint(home: Path) -> str:
             if not path.exists():
                 SecretFiles(home).write(ACCOUNT_SECRET, new_key().decode(), None)
         return _thumbprint(path.read_bytes())
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return ""
 
 
 @lru_cache(maxsize=1)
 def _thumbprint(pem: bytes) -> str:
     """As in RFC 7638."""
-    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_private_key
-
     point = load_pem_private_key(pem, None).public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
     jwk = f'{{"crv":"P-256","kty":"EC","x":"{_base64(point[1:33])}","y":"{_base64(point[33:])}"}}'
     return _base64(hashlib.sha256(jwk.encode()).digest())

@@ -167,7 +167,7 @@ async def _is_leader(route: LeaderRoute, member: RouteMember, timeout_s: float) 
     try:
         async with asyncio.timeout(timeout_s):
             status, body = parse_response(await _get(member.probe_port, route.probe_path))
-    except (Error, OSError, EOFError, ValueError):
+    except Error, OSError, EOFError, ValueError:
         return None
     return status == 200 and route.probe_text.encode() in body
 

@@ -403,7 +403,7 @@ def reporting_errors(
     async def guarded() -> float | None:
         try:
             return await turn()
-        except (Error, OSError):
+        except Error, OSError:
             raise
         except Exception as error:
             log_error(error)

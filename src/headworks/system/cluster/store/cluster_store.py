@@ -47,6 +47,8 @@ from headworks.system.cluster.store.store_location import (
     with_texts,
 )
 from headworks.system.loop.tasks import start_task
+lazy from headworks.store.remote import Remote
+lazy from headworks.system.cluster.edge.edge_uplink import EdgeUplink
 
 LOCAL_PREFIX = "/shared"  # the prefix in the hosting node's local store
 SERVER = "/headworks"  # the prefix on a server, followed by the platform name
@@ -122,8 +124,6 @@ class ClusterStore:
     def start(self) -> None:
         """Start the background tasks that connect to the store."""
         if self.identity.edge:
-            from headworks.system.cluster.edge.edge_uplink import EdgeUplink
-
             self._tasks = [start_task(EdgeUplink(self._nodes, self._nodes.refused).run(self.follower.engine))]
             return
         self._tasks = [
@@ -161,8 +161,6 @@ class ClusterStore:
         return await open_server(self.identity.platform, address, known)
 
     def _remote(self, endpoint: StoreEndpoint) -> Engine:
-        from headworks.store.remote import Remote
-
         async def connected() -> Any:
             try:
                 return await connect(self.identity, self.keeper(endpoint.node))

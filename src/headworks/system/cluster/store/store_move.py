@@ -203,7 +203,7 @@ async def is_available(shared: ClusterStore) -> bool:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             await state_of(shared.follower.engine)
             return True
-    except (Error, TimeoutError):
+    except Error, TimeoutError:
         return False
 
 

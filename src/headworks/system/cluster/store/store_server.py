@@ -22,6 +22,7 @@ from headworks.system.cluster.peers import Peers, Question, decode_response
 from headworks.system.cluster.store.cluster_store import ClusterStore
 from headworks.system.cluster.store.store_location import STORE_UNITS_PATH, StoreUnits, with_texts
 from headworks.system.cluster.store.store_routes import DEFAULT_PORTS
+lazy from headworks.store.etcd.engine import version_faults
 
 
 def local_units(home: Path, state: State, address: str, app: str) -> list[str]:
@@ -68,6 +69,4 @@ async def version_warning(shared: ClusterStore) -> str:
     address = shared.place.address
     if not address.startswith("etcd://"):
         return ""
-    from headworks.store.etcd.engine import version_faults
-
     return "; ".join(await version_faults(with_texts(address, shared.notice().secrets)))

@@ -50,6 +50,10 @@ from headworks.system.loop.tasks import repeat, start_task
 from headworks.system.processes.broker import RANK, WATCHDOG_S, Broker
 from headworks.system.processes.declared_topics import with_converted_schemas
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
+lazy from headworks.config.cluster_connection import connection_of
+lazy from headworks.streams.client.connect import connect
+lazy from headworks.streams.client.topics import declare
+lazy from headworks.system.scheduling.topic_source import next_offset
 
 TOPICS, PLACE, OWN, KAFKA = "/topics", "place", "own/", "kafka"
 # between probes of the storing node: normally, and while it is starting
@@ -128,7 +132,7 @@ class ClusterTopics:
         try:
             async with asyncio.timeout(STORE_S):
                 await self._publish_location()
-        except (Error, TimeoutError):  # the store is unavailable
+        except Error, TimeoutError:  # the store is unavailable
             return STORE_S
         location = self._broker.topic_place
         if self._broker.is_paused or (location.kafka and not location.kafka_url):
@@ -486,10 +490,6 @@ class MovingTopics:
         return None
 
     def _declare(self, location: TopicLocation, desired: dict[str, TopicSpec]) -> None:
-        from headworks.config.cluster_connection import connection_of
-        from headworks.streams.client.connect import connect
-        from headworks.streams.client.topics import declare
-
         with connect(connection_of(self._home, location.kafka_url) or location.shared_address, 0) as client:
             specs = [with_converted_schemas(self._home, topic) for topic in desired.values()]
             for name, fault in declare(client, specs, embedded=not location.kafka_url).items():
@@ -537,12 +537,10 @@ def _running(state: State, units: set[str]) -> dict[str, Instance]:
 
 def with_records(home: Path) -> Iterator[str]:
     """The local topics that have ever received a record, once per such partition."""
-    from headworks.system.scheduling.topic_source import next_offset
-
     for directory in (home / Layout.TOPICS).glob("*-*"):
         try:
             is_empty = directory.name.startswith("__") or not next_offset(directory)
-        except (Error, OSError):  # an unreadable partition may hold records
+        except Error, OSError:  # an unreadable partition may hold records
             is_empty = False
         if not is_empty:
             yield directory.name.rpartition("-")[0]

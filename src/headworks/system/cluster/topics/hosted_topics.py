@@ -25,6 +25,7 @@ from headworks.nodes import topic_location
 from headworks.nodes.identity import Identity
 from headworks.nodes.topic_location import HostedKafka, TopicLocation
 from headworks.streams.kafka.connection import ClusterConnection
+lazy from headworks.config.recipes.definitions import read_definitions, read_record
 
 EDGE_SECRET = "edge.kafka.password"
 
@@ -63,8 +64,6 @@ def set_obsolete_topics_aside(home: Path, service: str) -> None:
 
 def with_current_ports(home: str, kafka: HostedKafka) -> HostedKafka:
     """Follow the replacement of members. Only servers have the definition."""
-    from headworks.config.recipes.definitions import read_definitions
-
     definition = read_definitions(home).get(kafka.service)
     if definition is None or definition.removed or definition.revision <= kafka.revision:
         return kafka
@@ -74,8 +73,6 @@ def with_current_ports(home: str, kafka: HostedKafka) -> HostedKafka:
 
 def with_node_names(home: Path, kafka: HostedKafka, text: str) -> str:
     """Replace the local addresses of members, which do not identify their nodes."""
-    from headworks.config.recipes.definitions import read_record
-
     definition = read_record(home, f"{kafka.service}.json", Definition)
     for member in definition.members if definition else ():
         text = re.sub(rf"127\.0\.0\.1:{member.ports['port']}\b", f"{kafka.service}@{member.node}", text)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from headworks.errors import Error
 from headworks.home import Layout
@@ -15,9 +14,7 @@ from headworks.system.boot.connection import BootConnection
 from headworks.system.cluster.membership import Nodes
 from headworks.system.loop.tasks import start_task
 from headworks.system.processes.broker import Broker
-
-if TYPE_CHECKING:
-    from headworks.system.cluster.topics.cluster_topics import ClusterTopics
+lazy from headworks.system.cluster.topics.cluster_topics import ClusterTopics
 
 
 class NodeTopics:
@@ -37,8 +34,6 @@ class NodeTopics:
 
     def _changed(self) -> ClusterTopics:
         if self.shared is None:
-            from headworks.system.cluster.topics.cluster_topics import ClusterTopics
-
             self.shared = self._parts[2].others = ClusterTopics(*self._parts)
             self._task = start_task(self.shared.follow())
         self.shared.changed()

@@ -12,7 +12,6 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from headworks.errors import Error
 from headworks.foundation.file_timeouts import call_with_timeout
@@ -21,9 +20,9 @@ from headworks.model.health.conditions import Condition, Kind
 from headworks.model.state import State
 from headworks.names import short
 from headworks.system.context import SystemContext
-
-if TYPE_CHECKING:
-    from headworks.streams.client.late_letters import LateLetters, LateLetterScan
+lazy from headworks.streams.client.connect import connect
+lazy from headworks.streams.client.dead_letter_backlog import pending_dead_letters
+lazy from headworks.streams.client.late_letters import LateLetters, LateLetterScan
 
 RESPONSE_S = 2.0
 REMOTE_EVERY_S = 10.0
@@ -64,10 +63,6 @@ class DeadLetterConditions:
 
     def _count(self, only: Container[str] | None) -> None:
         try:
-            from headworks.streams.client.connect import connect
-            from headworks.streams.client.dead_letter_backlog import pending_dead_letters
-            from headworks.streams.client.late_letters import LateLetterScan
-
             self._late_scan = self._late_scan or LateLetterScan()
             with connect(self._context.broker.place(), 0.0) as cluster:
                 counts = pending_dead_letters(cluster, only, self._counted)

@@ -12,7 +12,6 @@ import os
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from headworks.config.env_files import DEFAULT_NAMES
@@ -33,9 +32,7 @@ from headworks.model.specs import UnitSpec
 from headworks.model.supervision.containers import VOLUMES_SUFFIX, BindMount, Container
 from headworks.names import number_of
 from headworks.system.runs.hooks.interface import PendingRun, RunHook
-
-if TYPE_CHECKING:
-    from headworks.host.containers.images import StoredImage
+lazy from headworks.host.containers.images import ImageStore, StoredImage
 
 ENV_LINE_CHARS_MAX = 16_000  # podman reads lines of up to 64 KiB
 _HOST_VARIABLES = frozenset({*DEFAULT_NAMES, "PYTHONPATH"}) - {"TZ"}  # the image provides its own
@@ -56,8 +53,6 @@ class ContainerHook(RunHook):
     def prepare(self, run: PendingRun) -> None:
         if (container := run.launch.container) is None:
             return
-        from headworks.host.containers.images import ImageStore
-
         require_machine()
         store = ImageStore(self._home)
         if (image := store.find(container.image)) is None:
