@@ -6,8 +6,6 @@ The costs are those of healthy records. Then a sensor violates one rule every 0.
 latency lasts from its message to the record in the rule's topic. The home is on a loop device, which needs root.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

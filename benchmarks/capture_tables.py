@@ -6,8 +6,6 @@ One transaction inserts the rows, either into one table or evenly into all. The 
 stage's catalog session, and exclude the insert itself. A running stage checks the catalog every five seconds.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from contextlib import closing

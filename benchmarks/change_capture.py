@@ -6,8 +6,6 @@ Both read the same backlog of updates to pgbench's accounts. pg_recvlogical writ
 the stage commits JSON records to a topic. The times exclude the start of Python, the snapshot and the broker.
 """
 
-from __future__ import annotations
-
 import argparse
 import resource
 import subprocess

@@ -7,8 +7,6 @@ The chain connects PostgreSQL, topics, SQLite, Parquet and an Apache Kafka clust
 Needs Java, Maven and PostgreSQL, and fails on any incorrect record.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

@@ -5,8 +5,6 @@
 A first view includes the start of the chart process. CPU time is that of this process only.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

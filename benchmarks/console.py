@@ -8,8 +8,6 @@ the page, from user input until the result is about to be painted. Machine load 
 count or CPU time. Read next: tables.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

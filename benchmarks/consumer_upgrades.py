@@ -8,8 +8,6 @@ update. As soon as the first new instance runs, SIGKILL hits that instance, the 
 rotation. See tests/support/consumer_upgrades.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

@@ -7,8 +7,6 @@ and converted by one or two SQL steps. The variants alternate in each round. The
 to reduce noise from other programs.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -10,8 +10,6 @@ first instruction of the next run. Short periods with and without the crash loop
 background load affects both equally.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

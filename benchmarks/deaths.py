@@ -10,8 +10,6 @@ or restarts a service (tests/support/request_deaths.py). tests/faults/boot/test_
 each step of a start and a stop.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import sys

@@ -8,8 +8,6 @@
 The whole platform counts, including its broker and live values. The simulators do not.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

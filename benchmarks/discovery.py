@@ -9,8 +9,6 @@ own, a browser requests the name and a program lists the app's processes in the 
 receives SIGSTOP to mimic a power cut.
 """
 
-from __future__ import annotations
-
 import argparse
 import http.client
 import os

@@ -9,8 +9,6 @@ Needs root. Everything runs in private network namespaces, with nginx on port 44
 nodes run a service and an uplink stage, and a server runs a task every 20 s.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

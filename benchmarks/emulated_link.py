@@ -1,7 +1,5 @@
 """A network namespace behind an emulated link, built from two TUN devices because not every kernel has netem."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

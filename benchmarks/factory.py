@@ -10,8 +10,6 @@ The count and the sum of each source's values are verified in the archive, and t
 Mosquitto and PostgreSQL are not measured. If Telegraf is on PATH, both also collect each protocol on its own.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -3,8 +3,6 @@
 Values are random walks with two decimals. They are 0 outside the counted period, and one device spikes every second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

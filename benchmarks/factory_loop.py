@@ -3,8 +3,6 @@
 Once a second it syncs the new readings to a log, acknowledges them and checks the thresholds. It has no recovery code.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -1,7 +1,5 @@
 """Telegraf as a collector of the devices in `factory.py`. It appends line protocol to a file, without syncing it."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

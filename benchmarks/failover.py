@@ -12,8 +12,6 @@ The embedded store is hosted by a third node that never fails. With PostgreSQL t
 so failover includes an election. Several platforms run concurrently, since they mostly wait.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import random

@@ -8,8 +8,6 @@ VictoriaMetrics do not. No result is cached, but long charts read the archive's 
 daily files of the period, sorted by key and time.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -7,8 +7,6 @@ without a memory limit, and rewrites that for the correction. Times include the 
 The unfinished day has 7,300 keys, and its last hour is not sorted yet.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

@@ -5,8 +5,6 @@ to 20 ms of jitter. Original files are hourly, with the layout that a stage writ
 Before the last 30 days, the plant had only 20 sensors at one reading a minute, so that a year is quick to generate.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

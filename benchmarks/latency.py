@@ -16,8 +16,6 @@ The baseline appends the same records to a plain file and syncs it, a lower boun
 waits for the disk once, the path through the stage three times.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

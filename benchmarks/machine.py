@@ -1,7 +1,5 @@
 """Describes the benchmark machine and reads the resource usage of processes from /proc."""
 
-from __future__ import annotations
-
 import os
 import platform
 import time

@@ -7,8 +7,6 @@ Both receive the same QoS 1 messages from Mosquitto over MQTT 5, at the same tim
 subscription to the last message. The contents of the topic are verified.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import shutil

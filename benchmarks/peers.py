@@ -6,8 +6,6 @@ children. A failed installation raises, and is reported in the table's notes.
 Used by supervision.py.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

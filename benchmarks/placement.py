@@ -8,8 +8,6 @@ restricted to one site. It places all units, then one more, then those of a dead
 recomputes everything from the store. Figures are CPU time, so background load is excluded.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from collections.abc import Callable

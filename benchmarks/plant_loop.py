@@ -4,8 +4,6 @@ Once a second it appends the new readings to a log and syncs it. Only then does 
 results together with the log position. That is all that a recovery would need; the recovery itself is left out.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

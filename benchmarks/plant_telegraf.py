@@ -1,7 +1,5 @@
 """Telegraf configurations for the workloads of `whole_platform.py`. Readings are buffered in memory only."""
 
-from __future__ import annotations
-
 AGENT = """
 [agent]
 interval = "1s"

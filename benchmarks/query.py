@@ -7,8 +7,6 @@ Only the repeated query finds its records in the cache. `select 1` shows the cos
 console, that includes the fork in its resident process.
 """
 
-from __future__ import annotations
-
 import argparse
 import resource
 import shlex

@@ -5,8 +5,6 @@
 Afterwards one record violates all rules, and each must raise its alarm. The producer is not measured.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -6,8 +6,6 @@ A stateful query feeds an SQLite table, a Parquet archive and an hourly window. 
 stages' processes, the command, and the whole platform with its broker.
 """
 
-from __future__ import annotations
-
 import argparse
 import resource
 import sqlite3

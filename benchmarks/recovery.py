@@ -8,8 +8,6 @@ are ready. The baseline is an archive that is restored from its dump, as in 0.2.
 repository with as many backups as a month retains.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

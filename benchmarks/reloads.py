@@ -10,8 +10,6 @@ request uses a new connection. A swap lasts until the reload command returns. Fo
 time that the first new process must run before the second is replaced. Peers make few swaps, since they are slow.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

@@ -5,8 +5,6 @@
 This is for scripts without `--rounds`. The description of the machine is that of the first round.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import subprocess

@@ -7,8 +7,6 @@ and checks each step of the counter; the peers only interpolate it at the ends o
 Times include the start of the process, except for the resident one, which is how the console runs reports.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

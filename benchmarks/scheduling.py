@@ -11,8 +11,6 @@ Then a whole platform runs on the real clock: 200 tasks a second come due, and o
 records the time as soon as it starts.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

@@ -7,8 +7,6 @@ a row, or creates a znode with kazoo. The store groups pending transactions into
 connection, and each znode writer its own thread.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -8,8 +8,6 @@ seconds the system process, boot, the broker or a service is killed or briefly s
 something. The second half spares the Headworks processes, to expose leaks.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -6,8 +6,6 @@ The data is that of `history.py`. Times are medians of elapsed times, with a run
 refreshes ten such panels while it measures the alarm latency.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

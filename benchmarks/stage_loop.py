@@ -4,8 +4,6 @@ Each loop commits 2,000 records together with its position. Unlike a stage, it k
 partition in timestamp order, and handles neither bad records nor failures.
 """
 
-from __future__ import annotations
-
 import io
 import os
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 Topics are written exactly once; its PostgreSQL and file sinks deliver at least once. It has no SQLite sink.
 """
 
-from __future__ import annotations
-
 import os
 from urllib.parse import urlsplit
 

@@ -11,8 +11,6 @@ Quix Streams has no build for Python 3.15, so use 3.14 or `--no-quix`.
 Read next: stage_workloads.py, stage_loop.py, stage_quix.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

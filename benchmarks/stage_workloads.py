@@ -1,7 +1,5 @@
 """The input, workloads and targets of stage_throughput.py."""
 
-from __future__ import annotations
-
 import random
 import sqlite3
 import time

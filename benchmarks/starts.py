@@ -7,8 +7,6 @@ The loop measures the machine's current speed, so ratios are comparable between 
 supervision.py. The loop reaps them with `wait`, which is slightly faster than a pidfd.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

@@ -5,8 +5,6 @@
 The baseline is an fdatasync of one written page, measured in the same rounds.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

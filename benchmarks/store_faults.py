@@ -6,8 +6,6 @@ Exits with status 1 if an event was lost, duplicated or reordered, or if a respo
 `--liar DropsBatches` demonstrates a failure. Progress goes to stderr. The method is in tests/support/store_faults.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -13,8 +13,6 @@ medians with their ranges. A ratio above 1 means that Headworks is better, and `
 Needs Java and Maven for Kafka; without them, or with `--alone`, only ours is measured.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -5,8 +5,6 @@
 Prints one line per measurement. `syncs/s` is the disk's sync rate in the same minute, the baseline for the rest.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

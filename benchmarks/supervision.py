@@ -11,8 +11,6 @@ The children are small shell scripts that write their pid to a pipe as their ver
 counts. Read next: peers.py, tables.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import select

@@ -7,8 +7,6 @@ Each measurement runs once, on its own platform, and is described at its functio
 supervision.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

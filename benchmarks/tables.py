@@ -1,7 +1,5 @@
 """Markdown tables of benchmark results, with Headworks in the first result column."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass, field

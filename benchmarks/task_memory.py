@@ -5,8 +5,6 @@ Half of the tasks are idle between runs, and the others run back to back.
 python benchmarks/task_memory.py --runs 100000
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -10,8 +10,6 @@ file in build/, so runs can resume and share the work. A change to the code or t
     python benchmarks/time_oracle.py --for 10m            # stop after ten minutes
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

@@ -9,8 +9,6 @@ notion of releases, so a script reloads, runs the same smoke test ten times, and
 and reloads again.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import subprocess

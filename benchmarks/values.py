@@ -6,8 +6,6 @@ On a whole platform, one unit sends readings as fast as its client accepts them.
 a subscriber on the same socket records each arrival.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

@@ -9,8 +9,6 @@ what was sent. In the middle the system process is stopped for a while, as on a 
 Exits with status 1 if any reading is lost.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

@@ -7,8 +7,6 @@ Each run writes to an ext4 loop device of its own. Mosquitto, PostgreSQL and the
 otherwise idle machine: load merges commits, which hides their cost.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

@@ -6,8 +6,6 @@
 Arguments after the name are passed to the benchmark. Only the text between that benchmark's markers changes.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -7,8 +7,6 @@ keeps its shard, so running the shards in turn reaches every file. Run as a scri
 Read next: `cost_report.py`.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 import statistics

@@ -1,7 +1,5 @@
 """Adds up the CPU time and platform starts of each test file, as recorded by tests/support/costs.py."""
 
-from __future__ import annotations
-
 import csv
 from collections import Counter, defaultdict
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """MkDocs hooks that adapt the manual's Markdown, which is also read in the repository, to the site."""
 
-from __future__ import annotations
-
 import json
 import posixpath
 import re

@@ -5,8 +5,6 @@ a table with `<!-- generated: NAME -->` and `<!-- end generated -->`. NAME is a 
 of connectors, as in `options of source mqtt, target mqtt`.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

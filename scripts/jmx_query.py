@@ -4,8 +4,6 @@ The class ships in the package, because users may have no compiler. It embeds th
 can detect an outdated class.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import subprocess

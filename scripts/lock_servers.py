@@ -3,8 +3,6 @@
 Libraries and tools such as OpenSSL are left out, so that new installations get their security updates.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

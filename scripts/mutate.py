@@ -4,8 +4,6 @@ The copy, mutmut's configuration and the results are in build/mutate, so an inte
 working tree. See docs/contributors/mutation-tests.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 import configparser

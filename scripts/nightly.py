@@ -1,7 +1,5 @@
 """The sizes and seeds of `./test --nightly` (see tests/support/sizes.py)."""
 
-from __future__ import annotations
-
 import os
 import time
 

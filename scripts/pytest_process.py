@@ -4,8 +4,6 @@ Output goes to a file that is copied to the terminal, because a leftover process
 script. The counts come from pytest's XML report.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Reads pytest's XML report, including the properties that tests/support/costs.py adds to each test."""
 
-from __future__ import annotations
-
 import xml.etree.ElementTree as ET
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -4,8 +4,6 @@ Results are stored by commit in build/release-check/, so the parts can run at di
 uncommitted changes are not stored. The exit status is 0 only if every part requested in this run passed.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

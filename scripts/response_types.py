@@ -4,8 +4,6 @@ The stub has the types that the source imports from it, and those of their field
 `python scripts/response_types.py`.
 """
 
-from __future__ import annotations
-
 import keyword
 import re
 import subprocess

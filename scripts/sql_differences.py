@@ -4,8 +4,6 @@ Add an expression to `EXPRESSIONS` and run `generate.py`; it is listed if the re
 result depends on the version of SQLite.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from functools import cache

@@ -9,8 +9,6 @@ listed in tests/skips.txt. In the gate, a shard or `--all`, a few end-to-end tes
 reported as flaky.
 """
 
-from __future__ import annotations
-
 import argparse
 import fnmatch
 import os

@@ -10,8 +10,6 @@ selects:
     anything without a subject   every test, because all subjects share it
 """
 
-from __future__ import annotations
-
 import fnmatch
 import re
 import subprocess

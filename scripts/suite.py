@@ -8,8 +8,6 @@ No test module is imported. tests/system/project/test_coverage_of_runs.py compar
 Read next: `budget.py`, `subjects.py`.
 """
 
-from __future__ import annotations
-
 import ast
 import fnmatch
 import re

@@ -3,8 +3,6 @@
 Helpers for each component are in tests/support/<part>.py.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import shutil

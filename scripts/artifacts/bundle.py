@@ -5,8 +5,6 @@ python/        the interpreter
 environment/   Headworks and its dependencies, with `wheels` for the extras, `licenses` and `sbom.json`
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -4,8 +4,6 @@ dpkg owns only the bundle, which `postinst` installs. If it owned the unpacked f
 that running units have yet to import, and the version that a failed update rolls back to.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import tempfile

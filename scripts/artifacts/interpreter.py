@@ -4,8 +4,6 @@ Python finds its modules and libraries relative to its executable. The remaining
 environment, are pointed at the operating system's certificates, time zones and terminal descriptions.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -3,8 +3,6 @@
 pip runs on the bundle's Python version, because it evaluates environment markers for its own interpreter.
 """
 
-from __future__ import annotations
-
 import email
 import hashlib
 import os

@@ -6,8 +6,6 @@ suggestions omit it, and the reference lists it in a separate table.
 All of them are declared here. A deprecated key keeps its field in `config/schema/`, annotated with its entry.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Sequence

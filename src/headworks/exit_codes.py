@@ -3,8 +3,6 @@
 Each class in `headworks.errors` has its own code; commands choose the others.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

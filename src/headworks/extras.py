@@ -1,7 +1,5 @@
 """The package extras of Headworks, and whether they are installed. Read next: `foundation/installer.py`."""
 
-from __future__ import annotations
-
 import sys
 from importlib.util import find_spec
 from pathlib import Path

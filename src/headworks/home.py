@@ -6,8 +6,6 @@ All names are relative to the home. docs/contributors/formats/home.md has the sa
 this package, so it repeats the few names that it needs. `client/find_home.py` selects the home for a command.
 """
 
-from __future__ import annotations
-
 import os
 
 

@@ -16,8 +16,6 @@ Scripts outlive units. In requests that make changes, the name of a removed unit
 (`was_unit`): `hw stop db` must not stop `db-backup`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property

@@ -10,8 +10,6 @@ names it. Nothing imports this module unless plugins are used or listed.
 Read next: `stage/plugin_loading.py` imports a plugin, `cli/commands/plugin.py` installs one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

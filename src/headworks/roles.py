@@ -1,7 +1,5 @@
 """The roles of access grants, and the unit names that a grant for one app may use. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """One broker per test module. Each test uses its own topics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Each connector's example.yaml runs against a real counterpart. Only the servers' addresses are replaced."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Every configuration in the manual and the examples passes `hw validate`, and the system process then accepts it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """docs/reference/events.md lists exactly the event kinds that the code emits."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The names in docs/contributors/formats/home.md and in boot match `headworks/home.py`."""
 
-from __future__ import annotations
-
 import re
 
 from headworks.home import Layout

@@ -4,8 +4,6 @@
 with its own directory and home.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The entry pages state the supported platform and separate user and contributor documentation."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 

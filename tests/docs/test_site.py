@@ -1,7 +1,5 @@
 """The manual builds as a self-contained, searchable site with valid links and anchors."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

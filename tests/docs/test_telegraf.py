@@ -1,7 +1,5 @@
 """The configuration on the page about Telegraf, with the real program."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

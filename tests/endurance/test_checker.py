@@ -1,7 +1,5 @@
 """The checker of the endurance test finds each kind of violation, and accepts only specific excuses."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A platform runs unattended through weeks of faults; see `support/endurance/` and CONTRIBUTING.md."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

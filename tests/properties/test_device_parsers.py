@@ -1,7 +1,5 @@
 """Our parsers of MQTT messages and OPC UA data changes, against the encoders of paho and asyncua and random bytes."""
 
-from __future__ import annotations
-
 import struct
 from contextlib import suppress
 from dataclasses import replace

@@ -3,8 +3,6 @@
 With TEST_ARTIFACTS set to a directory, builds and downloads are kept there and reused.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A bundle installs, updates and equips further nodes without Python or a network."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import time

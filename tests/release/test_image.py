@@ -1,7 +1,5 @@
 """The image runs under rootless podman, with the restrictions of compose.yaml."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The Debian package starts a service, updates it under load, and leaves the data when it is removed."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each instant of each schedule is covered once.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from support import months, promises, sizes

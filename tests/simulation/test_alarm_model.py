@@ -1,7 +1,5 @@
 """Random nights in a plant. Every episode that is not silenced is notified, and the history equals that of a model."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from random import Random

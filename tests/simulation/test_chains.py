@@ -4,8 +4,6 @@ Processes are interleaved at each request. They are killed, hang, lose responses
 configuration. Each stage appends its name to the value of a record.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 from types import SimpleNamespace

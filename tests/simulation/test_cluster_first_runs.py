@@ -4,8 +4,6 @@ Each scenario is repeated with a power cut of one node after each of its commits
 node's instances to move.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """A cluster deploys and rolls back across renamed, moved and removed units without an outage or an overlap."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from functools import partial

@@ -1,7 +1,5 @@
 """When the loop crashes, each matching record still belongs to exactly one run or remains pending."""
 
-from __future__ import annotations
-
 from headworks.core.scheduling import data_triggers
 from headworks.model.scheduling.trigger_input import WatchedInput
 from support import promises, simulated_topic, sizes

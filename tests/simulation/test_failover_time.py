@@ -1,7 +1,5 @@
 """The instances of a dead node move once its lease has expired. Simulated time makes the bound independent of load."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A release is tested whenever it first runs, and a power cut after any commit does not change its verdict."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

@@ -1,7 +1,5 @@
 """Health reporting does not affect the actions of the platform."""
 
-from __future__ import annotations
-
 import random
 
 from headworks.core.health.machine import machine_parts

@@ -1,7 +1,5 @@
 """The production loop on simulated machines; the loop is killed before and after every call."""
 
-from __future__ import annotations
-
 import ast
 from itertools import islice
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A node that cannot compare two releases reports that, instead of an empty or wrong plan."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from functools import partial

@@ -4,8 +4,6 @@ Releases are deployed while nodes lose power, links and system processes, fail t
 last two kinds persist. Status is compared with the simulation's own record of processes, and must recover after repair.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

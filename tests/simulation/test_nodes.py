@@ -1,7 +1,5 @@
 """Under node and network faults, singletons never overlap, schedules fire once, and cross-node dependencies hold."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Iterator

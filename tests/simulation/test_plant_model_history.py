@@ -1,7 +1,5 @@
 """Reports on a simulated plant, compared with its truth. See `support/plant_model/plant.py`."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from datetime import timedelta
 

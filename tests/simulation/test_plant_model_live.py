@@ -7,8 +7,6 @@
 3. A device that is known to have failed has exactly one open alert.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

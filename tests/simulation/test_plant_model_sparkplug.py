@@ -1,7 +1,5 @@
 """A Sparkplug node in the simulated plant yields the valid periods that the other outlets are tested with."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import replace

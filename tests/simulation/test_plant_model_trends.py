@@ -3,8 +3,6 @@
 The raw export says which value is valid when. It is checked against the truth, and everything else against it.
 """
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_right
 from itertools import chain, pairwise

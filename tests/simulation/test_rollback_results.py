@@ -1,7 +1,5 @@
 """A rollback succeeds only when its services are ready, and a removal only when they have exited."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from functools import partial

@@ -1,7 +1,5 @@
 """A bad change affects one instance of a service and a good one reaches all in turn, even when Headworks crashes."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """A node's assignment changes while its loop crashes. Instances that remain assigned keep running."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

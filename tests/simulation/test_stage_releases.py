@@ -4,8 +4,6 @@ The real loop deploys and rolls back, and the real stages deliver through a simu
 each reading must be in the table exactly once and with the right value, or within the range of an incident.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import random

@@ -1,7 +1,5 @@
 """A proxied service always has a run in the proxy, whatever the order of changes, restarts and events."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """After a crash at any point of an upgrade, the app ends up entirely on the new release or on the old one."""
 
-from __future__ import annotations
-
 import random
 from itertools import pairwise
 

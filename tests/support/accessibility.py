@@ -4,8 +4,6 @@ page.add_init_script(path=axe_core())        # before the page is loaded; the co
 assert barriers(page) == []
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

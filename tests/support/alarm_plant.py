@@ -4,8 +4,6 @@ The rule and its reports, the device table, `AlertWatch`, the fold, the notifica
 real. This module replaces the processes and sockets between them, and the sender of messages.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from math import inf

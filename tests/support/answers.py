@@ -3,8 +3,6 @@
 An example line is `hw ps --json units[].pid int`. `python -m support.answers` starts its own platform and prints them.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

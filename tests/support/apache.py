@@ -8,8 +8,6 @@ Maven fetches the jars once, into build/apache-kafka/. Kafka runs as one process
 directory and its sockets on free loopback ports.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A pipeline of `recomputes.py` whose source topic has an archive."""
 
-from __future__ import annotations
-
 import json
 from contextlib import contextmanager
 

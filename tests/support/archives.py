@@ -1,7 +1,5 @@
 """Builds archives entry by entry, including malformed ones."""
 
-from __future__ import annotations
-
 import io
 import stat
 import tarfile

@@ -10,8 +10,6 @@ The key of a record is `n % KEYS`. Each reader returns the numbers that arrived 
 Used by `channel_kills.py` and tests/faults/stage/.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import threading

@@ -8,8 +8,6 @@ background work. It covers every worker that uses `system.loop.tasks.repeat`, th
 of replicated services. It does not wait for timers, such as the delay before an alert.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.client import Client

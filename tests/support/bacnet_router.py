@@ -1,7 +1,5 @@
 """A BACnet router for devices on loopback. Like a serial trunk, it serves each request in turn, even a repeated one."""
 
-from __future__ import annotations
-
 import queue
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Forty MQTT devices on three lines, for the wall display's tests and screenshots. They report every two seconds."""
 
-from __future__ import annotations
-
 import json
 import math
 import threading

@@ -3,8 +3,6 @@
 `Node` speaks to boot as the tools do, through `headworks.host`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Machines for the tests of boot.sh, and the files that it installs from."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -4,8 +4,6 @@ Each is used as its users would: with its own consumer groups, producers and tra
 TIMEOUT_S.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Sequence

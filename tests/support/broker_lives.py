@@ -13,8 +13,6 @@ crash affects them as it would any client.
 `python -m support.broker_lives <home>` is the process that forks.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

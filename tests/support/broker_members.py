@@ -1,7 +1,5 @@
 """Consumer group members without a broker: client behaviour as plain calls, on a fake clock."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from headworks.streams.broker.coordinator.group import ConsumerGroup, JoiningClient

@@ -4,8 +4,6 @@
 Tagged fields are omitted: they are optional, and we send none.
 """
 
-from __future__ import annotations
-
 import importlib
 import random
 import uuid

@@ -1,7 +1,5 @@
 """A broker in a separate process, and a client that sends it raw frames over a socket."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Common broker requests, sent over a `Wire`."""
 
-from __future__ import annotations
-
 import time
 import uuid
 from typing import Any

@@ -15,8 +15,6 @@ writes build/pictures/name.png if CONSOLE_PICTURES=1, as in the nightly run.
 With CONSOLE_BEHIND_NGINX=1, also set nightly, each tab reaches the console under a path prefix of a real nginx.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

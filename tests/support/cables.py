@@ -4,8 +4,6 @@ All connections between nodes, and to their store's server, pass through a relay
 silently stops. The relay runs in a thread, so the test may block.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Self-signed certificates with a chosen validity."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """Seeded meter readings and a changing table of meters, and the results that DuckDB computes from all of them."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """A unit's side of the channel: the socket and token of a live run, and a curl client."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ It prints each request and its response as a line of JSON. It imports nothing fr
 every version.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

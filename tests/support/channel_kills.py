@@ -12,8 +12,6 @@ lock table. If those records are written again later, the kill aborted the trans
 Used by tests/connectors/kafka/test_links.py and benchmarks/channel_kills.py.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

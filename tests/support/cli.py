@@ -8,8 +8,6 @@
 Everything that the test started is stopped when the block exits, even on failure.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -8,8 +8,6 @@ promised, and exits with status 1 if anything is lost or repeated.
 Verification also works with the code of 0.2.0.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pkgutil

@@ -1,7 +1,5 @@
 """Conda packages, fetched once into build/conda/. Every `Site` uses that offline directory instead of the network."""
 
-from __future__ import annotations
-
 import sys
 from functools import cache
 from pathlib import Path

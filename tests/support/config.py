@@ -13,8 +13,6 @@ A story file holds a sequence of stories:
 committing.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

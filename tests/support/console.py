@@ -1,7 +1,5 @@
 """Sends requests to the console without a browser, as scripts and cross-origin pages would."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import time

@@ -1,7 +1,5 @@
 """Calls the console's handlers in this process. The header `user` logs in, and only `alice` is an operator."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """A real nginx in front of the console, with the settings of docs/operations/console.md."""
 
-from __future__ import annotations
-
 import re
 import socket
 import subprocess

@@ -9,8 +9,6 @@ the first new run has started, a kill hits that run, the system process or the b
 Used by tests/system/apps/test_consumer_upgrades.py and benchmarks/consumer_upgrades.py.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

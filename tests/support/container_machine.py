@@ -4,8 +4,6 @@ They provide what `hw install-service` sets up on Debian: subordinate IDs, a run
 though without controllers. The network has only a loopback interface, with a registry. Leaving them ends all processes.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

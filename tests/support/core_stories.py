@@ -22,8 +22,6 @@ output. `#` starts a comment. `REWRITE_STORIES=1` regenerates the output; review
     boot lost|seen|down|up|lose|remember RUN…                what boot does
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from typing import Any

@@ -5,8 +5,6 @@ Platforms detach from the test that starts them, so `getrusage` misses most of t
 A shared fixture is charged to the first test that uses it. scripts/cost_report.py adds up the figures per file.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

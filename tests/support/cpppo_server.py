@@ -1,7 +1,5 @@
 """A Logix simulator that shares no code with the driver: cpppo. It is under the GPL, so it runs in its own process."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -3,8 +3,6 @@
 Run it with a directory. It ends after a complete row once the file `stop` exists there, and prints the number of rows.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

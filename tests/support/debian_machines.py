@@ -8,8 +8,6 @@ and discarded.
     assert seen == {"tcp 443"}
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Programs from Debian packages that are unpacked, not installed: a package might start a server."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -3,8 +3,6 @@
 The messages follow the vendors' published examples. The rows were worked out from the messages, without Headworks.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal

@@ -5,8 +5,6 @@ for a release. Random specs cover combinations of all stored fields. Configurati
 loading fills in.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 import sys

@@ -4,8 +4,6 @@ with mounted(here.home, "size=24m,mode=700"):
     fill(here.home / "filler")
 """
 
-from __future__ import annotations
-
 import itertools
 import shutil
 import subprocess

@@ -11,8 +11,6 @@ text to the file. Annotations may also be in a comment above the block: `<!-- fi
 of `hw topic tail TOPIC --raw` must match exactly, unless it has a `…`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

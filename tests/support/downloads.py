@@ -3,8 +3,6 @@
 Run as `python -m support.downloads`. A program that is missing here is fetched by the first test that uses it.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Act as an edge node of a test cluster, with its certificate but without the checks of its own system process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

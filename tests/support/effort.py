@@ -1,7 +1,5 @@
 """Measures work in units that do not depend on machine load."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import time

@@ -8,8 +8,6 @@
 The binaries come from PATH or from unpacked Debian packages. Read next: `store_etcd.py`, which opens stores there.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ Each line has the unit's name, home and run, the scheduled time, the fencing tok
 never queries Headworks, so only actual execution counts.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from itertools import pairwise

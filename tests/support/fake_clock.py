@@ -14,8 +14,6 @@ Running programs experience `advance` like a paused virtual machine: all their t
 linked programs, /proc/uptime and the start times in /proc are not affected, and the test itself sees real file times.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A wall clock for some processes that a test moves forward, with libfaketime. Their other clocks stay as they are."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -7,8 +7,6 @@ Playwright drives only its own Firefox build, so this uses WebDriver BiDi (JSON 
         browser.until("document.querySelector('h1')?.textContent === 'Units'")
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Runs the file source in simulated time. A list replaces the topic, and a dictionary the memory of the home."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

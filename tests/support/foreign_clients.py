@@ -4,8 +4,6 @@ client = fetch_kafkajs()              None if it is unavailable
 client.run("127.0.0.1:9092")          the output of its journey in tests/clients/broker/programs/
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

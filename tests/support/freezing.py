@@ -1,7 +1,5 @@
 """Freezes processes of a test machine (`power_cuts.py`), and lets its fake clock run until the platform reacts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """A cluster on the loopback whose nodes each have a front nginx."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 

@@ -1,7 +1,5 @@
 """Creates access grants, and sends requests for them."""
 
-from __future__ import annotations
-
 import base64
 import os
 from typing import Any

@@ -1,7 +1,5 @@
 """A topic on an in-process broker, with an archive stage that the test drives."""
 
-from __future__ import annotations
-
 import json
 import time
 import uuid

@@ -1,7 +1,5 @@
 """A host name that resolves to two loopback addresses, of which only the second has a server."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

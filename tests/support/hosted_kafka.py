@@ -1,7 +1,5 @@
 """Declares a replicated Kafka on the nodes of a test, and writes to it."""
 
-from __future__ import annotations
-
 import json
 
 from headworks.client import Client

@@ -1,7 +1,5 @@
 """tinyproxy with a login, and a private CA. Only the proxy resolves `HOST`, to 127.0.0.1."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Builds small OCI images around a static busybox, for a registry on the loopback interface."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

@@ -7,8 +7,6 @@ starts another file in the same directory; with `@@+ name`, that file is importe
 before committing.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

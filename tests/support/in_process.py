@@ -9,8 +9,6 @@ real, but boot supervises a placeholder. Tests that kill, replace or inspect the
 environment, need an ordinary platform. PROGRAM_STARTS=all, as in the nightly run, gives one to every test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -6,8 +6,6 @@
 One thread owns the log, as in the broker's own process. `InsideUser` is the interface of `broker_clients.py` over it.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections import deque

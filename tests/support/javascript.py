@@ -4,8 +4,6 @@ The files that biome.json excludes by name predate these checks. Their inferred 
 import them. Run as `python -m support.javascript` to format and fix the other files.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -12,8 +12,6 @@ as in Kafka.
 Startup takes 30 seconds of CPU time and the nodes use 600 MB, so all tests in a module share a cluster.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

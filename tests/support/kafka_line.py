@@ -11,8 +11,6 @@
 A cut link is silent, like a pulled cable. With `hangs_up=True`, it closes connections instead.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import threading

@@ -7,8 +7,6 @@ stale response, and does not refresh for five minutes. This also happens with Ap
 Here the client refreshes every second.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from importlib.metadata import version

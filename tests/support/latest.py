@@ -1,7 +1,5 @@
 """Seeded readings of several devices that arrive out of order, and DuckDB's ASOF JOIN of them."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ made weak and only the selected tests are compiled. One line is patched to creat
 is one node.
 """
 
-from __future__ import annotations
-
 import fcntl
 import subprocess
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Two days ago, the exhaust fan of line 3 failed. Its oven overheated, and the bel
 the sensor of the oven was invalid for half an hour.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import random

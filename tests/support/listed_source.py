@@ -1,7 +1,5 @@
 """A stage source backed by a list, for testing real targets without a broker."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ scene = after(scene, "down", "down", "x")
 assert "Stop web?" in text_of(scene)
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Record batches as producers send them, for the tests of the log."""
 
-from __future__ import annotations
-
 import gzip
 import struct
 from collections.abc import Sequence

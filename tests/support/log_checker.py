@@ -1,7 +1,5 @@
 """A pure checker for records that were lost, duplicated, reordered, visible after an abort, or changed once read."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Adapts an in-process log to the interface of `broker_clients.py`, so the broker's suite runs without a broker."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The reference model of a partition: a list of records and their outcomes."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import dataclass, field
 

@@ -6,8 +6,6 @@ For each line on stdin it forks a child, so restarts take milliseconds, prints i
 child serves one connection. A frame is a 4-byte length and a pickle; the commands are the `do_` functions.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 import selectors

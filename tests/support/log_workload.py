@@ -9,8 +9,6 @@ producer occasionally restarts with a higher epoch, which aborts its open transa
         problems = station.judge()
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

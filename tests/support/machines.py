@@ -1,7 +1,5 @@
 """A cluster of real nodes, each in its own home, connected over the loopback."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager
 

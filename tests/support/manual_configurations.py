@@ -4,8 +4,6 @@ Most YAML blocks of the manual are fragments. Each is loaded as an overlay: of t
 belongs to an executed example, else of an empty platform, or else of `SURROUNDINGS`.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import textwrap

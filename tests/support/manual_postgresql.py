@@ -1,7 +1,5 @@
 """The PostgreSQL service from docs/operations/backup-hooks.md, adapted to this machine."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

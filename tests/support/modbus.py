@@ -1,7 +1,5 @@
 """A pymodbus server with the units 1 and 2, on TCP or behind a pair of pseudo-terminals."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

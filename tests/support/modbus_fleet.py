@@ -1,7 +1,5 @@
 """Many Modbus TCP devices in one thread, each on its own loopback port."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import threading

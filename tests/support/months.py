@@ -4,8 +4,6 @@ Schedules are coarse, so thirty days take a fraction of a second. They cover eve
 across clock transitions. Read next: `simulated.py` (the machine), `promises.py` (the invariants).
 """
 
-from __future__ import annotations
-
 import random
 from functools import partial
 from typing import Any, get_args

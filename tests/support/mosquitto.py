@@ -1,7 +1,5 @@
 """A real Mosquitto broker on the loopback interface."""
 
-from __future__ import annotations
-
 import getpass
 import signal
 import socket

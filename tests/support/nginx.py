@@ -1,7 +1,5 @@
 """A real nginx with a test's configuration, and upstream servers for it."""
 
-from __future__ import annotations
-
 import os
 import resource
 import socket

@@ -1,7 +1,5 @@
 """BACnet/IP devices that share no code with the driver: @bacnet-js/client, with the handlers in node_bacnet.mjs."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -8,8 +8,6 @@
 The exceptions are in `Restore`. The faults are in `node_trouble.py`, the program of the first two in `exclusive.py`.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """An OPC UA server that shares no code with the client: node-opcua, with the limits of a small controller."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Programs that write and read numbered records on real nodes, and their output."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The faults for `node_checker.py`, injected in sequence without waiting for their effects."""
 
-from __future__ import annotations
-
 import math
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Cluster node homes that are created without starting any process, and real nodes on the loopback."""
 
-from __future__ import annotations
-
 import os
 import signal
 import ssl

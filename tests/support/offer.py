@@ -7,8 +7,6 @@ grow. `needs`, the required inputs, may only shrink for items that the older ver
 one, and the output of `answers.py`, `spec_fields.py` and `digest_samples.py` there.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import json

@@ -5,8 +5,6 @@ some containers. It needs no privileges and affects nothing else. It supports x8
 have the same numbers.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

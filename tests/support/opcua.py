@@ -1,7 +1,5 @@
 """A real OPC UA server on the loopback interface, in a thread of the test."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Collects the records of an OPC UA source, and interrupts its connection."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -4,8 +4,6 @@ A file whose tests depend on their order declares `pytestmark = pytest.mark.orde
 `--reverse` runs the tests of every other file backwards, which finds undeclared dependencies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from itertools import groupby
 

@@ -1,7 +1,5 @@
 """An app that writes each order to S3, PostgreSQL, Redis and a topic, in this order, and a checker for restores."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Kafka clients that another user of the machine runs. They need root."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Pebble, the ACME test server, on the loopback. Its own DNS server resolves every name to 127.0.0.1."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """PgBouncer in transaction mode in front of a `support/postgresql.py` server, so sessions share connections."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -7,8 +7,6 @@
 Everything goes over the API's socket, as any client would. When a test fails the logs of boot and system are printed.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

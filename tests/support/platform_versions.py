@@ -4,8 +4,6 @@ Dependencies come from the test environment, so nothing is downloaded. The earli
 dependencies, because an upgrade reuses the installed packages and would have to download any others.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

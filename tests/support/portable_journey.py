@@ -3,8 +3,6 @@
 The `STEPS` share one platform. Commands are slow under Wine, so the steps wait on files and the console's API.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import tarfile

@@ -1,7 +1,5 @@
 """A platform that runs as on macOS: in portable mode, and in a Python environment with `without_linux.py`."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -5,8 +5,6 @@ restarts. Each process therefore reserves a port by locking its byte in a shared
 the process exits.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

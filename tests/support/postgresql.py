@@ -7,8 +7,6 @@
 It trusts everyone on the loopback. PostgreSQL does not run as root, so then it runs as the user `postgres`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

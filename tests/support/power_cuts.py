@@ -19,8 +19,6 @@ by luck, but never fail. `power_cuts_init.py` is the machine's PID 1.
 With `machine(fake_clock=True)`, the machine also has its own clocks: `box.clock`, described in `fake_clock.py`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ When it exits, the kernel kills the other processes of its PID namespace and rel
 the test dies, because stdin closes.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

@@ -3,8 +3,6 @@
 Pids can be reused, so everything here holds a psutil.Process, which also checks the start time.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Prometheus and its tool `promtool`, which checks metrics and alert rules, from the path or from Debian's package."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -4,8 +4,6 @@
 the platform reaches its desired state.
 """
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Seeded records and queries for a chain of stages, and the results that DuckDB computes from the whole input."""
 
-from __future__ import annotations
-
 import json
 import random
 from datetime import UTC, date, datetime, timedelta

@@ -6,8 +6,6 @@
 To inject failures, set `refusals`: each attempt consumes one before any request succeeds.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import socketserver

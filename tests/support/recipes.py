@@ -1,7 +1,5 @@
 """Platforms with provisioned services."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """A pipeline whose live stages a test steps by hand, and recomputes in its own process."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import time

@@ -11,8 +11,6 @@ which it is killed mid-transaction (0 for never).
 Used by tests/clients/broker/test_replaced_consumers.py and tests/support/consumer_upgrades.py.
 """
 
-from __future__ import annotations
-
 from headworks.streams.client.interface import START, KafkaClient
 from headworks.streams.client.topics import require_topics
 from headworks.streams.log.record_batch import Record

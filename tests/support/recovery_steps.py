@@ -1,7 +1,5 @@
 """The commands that the manual gives for recovering from a lost first node."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

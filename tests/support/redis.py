@@ -1,7 +1,5 @@
 """A Redis server of Debian's package for tests."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

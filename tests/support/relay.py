@@ -1,7 +1,5 @@
 """A protocol-agnostic relay that a test can disconnect or silence. It runs in the test's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Builds of the release artifacts, and a numbered load that reveals lost records."""
 
-from __future__ import annotations
-
 import json
 import platform
 import shutil

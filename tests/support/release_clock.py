@@ -1,7 +1,5 @@
 """Runs deployments of the app `shop` on the pure core, in simulated time."""
 
-from __future__ import annotations
-
 from headworks.core.turn import step
 from headworks.model import events as e
 from headworks.model.specs import UnitSpec

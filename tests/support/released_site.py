@@ -1,7 +1,5 @@
 """A site whose commands and platform run the code of a released commit, which is taken from the Git history."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

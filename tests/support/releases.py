@@ -1,7 +1,5 @@
 """Releases of an app for tests of the core: specs that differ in one word, and the event that deploys them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

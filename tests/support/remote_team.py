@@ -1,7 +1,5 @@
 """A platform behind a real SSH server, and people who use it from their own directories."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs PostgreSQL on three nodes with a hosted store, and checks the rows of an app that writes to it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Computes reports in process, and by a naive reference that reads every row and shares no code with the product."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from datetime import datetime

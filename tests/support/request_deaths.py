@@ -3,8 +3,6 @@
 Used by tests/faults/system_process/test_request_deaths.py and benchmarks/deaths.py.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 It uses no code of the product. The test is `tests/unit/streams/broker/test_retention_model.py`.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from dataclasses import dataclass, field

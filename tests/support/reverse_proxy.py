@@ -4,8 +4,6 @@ Like nginx with the settings of docs/operations/console.md, it strips the prefix
 the user in a header. It does not buffer, and serves one request per connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator, Mapping

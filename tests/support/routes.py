@@ -1,7 +1,5 @@
 """Creates sources and targets from their addresses, as a stage does."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

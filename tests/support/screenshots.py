@@ -3,8 +3,6 @@
 Runs the plant of `tests/support/waterworks.py` for about a minute. Needs Chromium.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

@@ -1,7 +1,5 @@
 """The responses of an ACME authority that Debian's Pebble cannot give, for `scripted`."""
 
-from __future__ import annotations
-
 from support.scripted_server import Seen, response
 
 

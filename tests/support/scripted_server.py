@@ -1,7 +1,5 @@
 """An HTTP/1.1 server on the loopback interface whose responses a test computes."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

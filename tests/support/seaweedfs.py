@@ -1,7 +1,5 @@
 """A real SeaweedFS with the bucket `lake`, and an independent reader of its Parquet files."""
 
-from __future__ import annotations
-
 import io
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """Sets secrets through the command line, and observes the values that units receive."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

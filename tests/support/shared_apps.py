@@ -4,8 +4,6 @@ In each time step, the leader may decide, and each live node takes one action. A
 node rolls back a bad release locally.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 

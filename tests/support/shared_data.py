@@ -1,7 +1,5 @@
 """A table of shared data with a journal in memory, read again after every change as a new process would read it."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.system.unit_data.shared_data import SharedTable, TableChange, Writer, append

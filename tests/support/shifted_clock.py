@@ -4,8 +4,6 @@ At SIGUSR1 its wall clock becomes that of the machine plus the seconds in the fi
 report such a step by cancelling the timers that asked for it. Here the same timers, and only those, expire at once.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import re

@@ -1,7 +1,5 @@
 """Steps that the tests of all shipped recipes share. The service is `server`; `api` and `worker` are its clients."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

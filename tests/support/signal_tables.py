@@ -1,7 +1,5 @@
 """Exports of records in memory, through the real reader of signals."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import msgspec

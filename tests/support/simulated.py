@@ -8,8 +8,6 @@ crash too: its children survive, and the exit status of adopted children is unkn
 loop's state.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections.abc import Callable

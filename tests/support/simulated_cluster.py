@@ -4,8 +4,6 @@
 `tests/contracts/log/test_simulated_cluster.py` compares it with the broker.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections import Counter, defaultdict
 from contextlib import suppress

@@ -4,8 +4,6 @@ Each node runs the production `ClusterApps`: leader election, placement, rollout
 cluster status. Only the job that downloads and builds a release is simulated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field

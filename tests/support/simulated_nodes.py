@@ -7,8 +7,6 @@ differ, and units move between nodes.
 `World` keeps its own record of every process. `violations` checks the invariants against that record.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import selectors

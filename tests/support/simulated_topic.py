@@ -4,8 +4,6 @@ Like the real reader (system/scheduling/input_watcher.py), it keeps no state tha
 matching records, and reports them again if it polls before the commit.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """A source topic, a target topic and the processes of one stage between them, whose steps a test runs by hand."""
 
-from __future__ import annotations
-
 import uuid
 
 from msgspec.structs import replace

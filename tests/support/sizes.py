@@ -4,8 +4,6 @@
 set TEST_SEED to reproduce the run.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 

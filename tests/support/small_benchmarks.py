@@ -1,7 +1,5 @@
 """A small size of every benchmark, and the lines that it must print."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

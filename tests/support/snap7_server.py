@@ -1,7 +1,5 @@
 """An S7 server that shares no code with the driver: the C++ library Snap7, from an old wheel of python-snap7."""
 
-from __future__ import annotations
-
 import ctypes
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

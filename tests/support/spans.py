@@ -1,7 +1,5 @@
 """Builds the collection spans of a source by hand."""
 
-from __future__ import annotations
-
 from headworks.model.signals.spans import CollectingSource, Enrolment, Span
 from headworks.model.signals.validity import ON_CHANGE, Timing
 

@@ -1,7 +1,5 @@
 """Sparkplug messages for tests in process, and an edge node that shares no code with the source."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import struct

@@ -4,8 +4,6 @@
 each release, so this module must work with their code too.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from typing import Any, get_args

@@ -1,7 +1,5 @@
 """A platform with a SQL endpoint, an archive of two tanks' readings, a report and a viewer's token."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ It is Debian's package, unpacked but not installed. As root it needs its own use
 mount namespace.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

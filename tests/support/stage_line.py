@@ -3,8 +3,6 @@
 Each stage appends its name to the field `via`, so a record shows which stages it has passed.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 from pathlib import Path

@@ -3,8 +3,6 @@
 PYTHONPATH=tests python -m support.stage_targets RELEASED/src tests/support/targets/COMMIT.tar.xz
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import subprocess

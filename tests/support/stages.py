@@ -1,7 +1,5 @@
 """Runs the program of stages against a broker, without a platform."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Locates the examples `station` and `recorder`. Their programs are imported as top-level modules."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

@@ -4,8 +4,6 @@
 deliberately broken engines.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import shutil

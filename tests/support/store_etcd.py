@@ -1,7 +1,5 @@
 """The etcd implementation of `support.store.Engines`. Each test has its own root in a shared cluster."""
 
-from __future__ import annotations
-
 import itertools
 import tempfile
 from collections.abc import AsyncIterator, Iterator

@@ -9,8 +9,6 @@ watcher's events as the log. A final listing of all entries must match that log.
 The servers and the faults are in `store_servers.py`; benchmarks/store_faults.py is the command.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

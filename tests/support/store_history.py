@@ -11,8 +11,6 @@ response against it. They use only sorts and lookups, so n operations cost O(n l
 `store_mutants.py` proves that each check can fail.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -5,8 +5,6 @@ isolated by construction. If another engine responds differently, either that en
 a gap. Listing sorts all keys, for simplicity.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

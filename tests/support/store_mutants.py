@@ -3,8 +3,6 @@
 The checker in `store_history.py` must catch all of them. `workload` is the workload that exposes the defect.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict, deque
 from collections.abc import AsyncGenerator

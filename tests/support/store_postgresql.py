@@ -4,8 +4,6 @@ The tests of a process share one server and database, which is emptied for each 
 English collation rather than byte order.
 """
 
-from __future__ import annotations
-
 import itertools
 import subprocess
 from collections.abc import AsyncIterator, Iterator

@@ -5,8 +5,6 @@ Run as a program, it hosts its own store, which tests can suspend and kill:
     python -m support.store_remote <folder> <socket>
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -5,8 +5,6 @@ All servers sync to disk. A fault is a coroutine that returns once everything is
 Read next: `store_faults.py`, which generates the load.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

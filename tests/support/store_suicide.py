@@ -3,8 +3,6 @@
 python -m support.store_suicide <folder> <point>
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -3,8 +3,6 @@
 python -m support.store_victim <folder> <round>
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -5,8 +5,6 @@ number determines its actions, so failures are reproducible. `others` are additi
 among which the clients are divided.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

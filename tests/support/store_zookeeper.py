@@ -1,7 +1,5 @@
 """The ZooKeeper implementation of `support.store.Engines`. Each test has its own tree."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager

@@ -1,7 +1,5 @@
 """Programs and checks that the tests of journals and of output share."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

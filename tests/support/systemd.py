@@ -7,8 +7,6 @@ kernel settings. Everything is discarded when its PID 1 exits.
         subprocess.run([*inside, "systemctl", "start", "web"])
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

@@ -3,8 +3,6 @@
 `text` is the output since the last `until`, and `shown` is the current screen.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

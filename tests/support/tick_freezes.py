@@ -7,8 +7,6 @@
 The processes import this module as part of `sitecustomize`, so the product needs no hooks.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import pkgutil

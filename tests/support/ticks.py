@@ -1,7 +1,5 @@
 """The stages of one worker in this process, with their real threads and tick."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import contextmanager
 from contextvars import copy_context

@@ -3,8 +3,6 @@
 tests/tidy/ runs each on the repository, and on a known-bad sample to prove that it can fail.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

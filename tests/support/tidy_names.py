@@ -3,8 +3,6 @@
 They look at the whole package at once, unlike those of tidy.py. tests/tidy/test_names.py runs them.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

@@ -4,8 +4,6 @@ The business calendar is Monday to Friday without the bank holidays of England i
 clocks go forward on 29 March at 01:00 and back on 25 October at 02:00.
 """
 
-from __future__ import annotations
-
 HOLIDAYS = """
 2026-01-01  New Year's Day
 2026-04-03  Good Friday

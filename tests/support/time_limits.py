@@ -4,8 +4,6 @@ The limits in tests allow for the load of the suite itself. They grow in proport
 `./test --patience N`.
 """
 
-from __future__ import annotations
-
 import os
 import time
 

@@ -1,7 +1,5 @@
 """Mutants of the cron modules with one bug each, to prove that the oracle detects errors."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import sys

@@ -6,8 +6,6 @@ never. It matches an expression's text against each date and time of day. It is 
 `differences` compares an engine with it on `EXPRESSIONS`. benchmarks/time_oracle.py runs the full sweep.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from calendar import monthrange
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """InfluxDB 1 and VictoriaMetrics from Debian, on loopback and without usage reports."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Trends of an `ArchivedTopic`, in process."""
 
-from __future__ import annotations
-
 from contextlib import closing, contextmanager, nullcontext
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """OpenSSH for the reverse tunnels of edge nodes. The server is unpacked, because installing it would start it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Records with declared field types."""
 
-from __future__ import annotations
-
 import json
 
 from headworks.streams.log.record_batch import Record

@@ -1,7 +1,5 @@
 """Drives the emulated machine of tests/vm. Starting Python there takes seconds, so poll with `VmPlatform.get`."""
 
-from __future__ import annotations
-
 import compileall
 import hashlib
 import json

@@ -4,8 +4,6 @@ All other files keep their latest content. That is the worst case for a recovery
 data. Directory entries are not simulated; `power_cuts.py` covers them with a real file system.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Real sized volumes on loop devices."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ A deadline detects a hang, so it stretches on a busy machine (see `time_limits.p
 seen, or the last error if the condition kept raising. To wait for a platform's background work, use `background.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -9,8 +9,6 @@ entry point with the given arguments, directory, environment and streams. It can
 `python -m support.warm_hw 5` is the process that forks; 5 is its end of the socket.
 """
 
-from __future__ import annotations
-
 import gc
 import importlib
 import json

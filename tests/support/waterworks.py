@@ -2,8 +2,6 @@
 a blocked stage, dead letters and a dashboard. Notifications go to a local receiver.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import time

@@ -1,7 +1,5 @@
 """An HTTP service for proxy tests, and a client that chooses the host name freely."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import sys

@@ -1,7 +1,5 @@
 """Wheelhouses with Headworks and its dependencies, as used for offline installation, and tiny packages."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tomllib

@@ -1,7 +1,5 @@
 """A project and a home under Wine, whose paths have a drive letter, spaces and non-ASCII characters."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

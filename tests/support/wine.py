@@ -4,8 +4,6 @@ The installation takes about 2 GB, and is reused. Wine enforces no ACLs, deliver
 durability. Read next: `windows_site.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

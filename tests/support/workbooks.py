@@ -1,7 +1,5 @@
 """Builds minimal XLSX files, including cells that libraries refuse to write."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 

@@ -1,7 +1,5 @@
 """Random platforms and random operators for the simulation, all from one seed."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -8,8 +8,6 @@ The default is Debian's build. TEST_ZOOKEEPER_JARS=FOLDER selects another, and m
 temporary directories, in memory if possible, and all sockets are on free loopback ports.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -9,8 +9,6 @@
 It runs in the event loop of the test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import struct

@@ -1,7 +1,5 @@
 """The gate fits its budget, every test file has a cost, and no run splits an ordered file."""
 
-from __future__ import annotations
-
 import re
 
 from budget import Budget

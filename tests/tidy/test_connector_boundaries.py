@@ -1,7 +1,5 @@
 """Only a connector's own package tests the names of its schemes, or imports its modules. Others ask its declaration."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator, Sequence

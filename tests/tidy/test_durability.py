@@ -5,8 +5,6 @@ be listed here with the reason why it need not. Removals count where users reque
 The rule catches a forgotten sync; `tests/faults/power` checks that the right files are synced.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

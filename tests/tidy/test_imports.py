@@ -1,7 +1,5 @@
 """The import contracts in .importlinter hold, and each detects a violation."""
 
-from __future__ import annotations
-
 import configparser
 import os
 import re

@@ -1,7 +1,5 @@
 """New JavaScript passes Biome, and new browser code also `tsc --checkJs`."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A clone made with `core.autocrlf=true`, as on Windows, works on Linux."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The locked versions agree with pyproject.toml and the recipes. `make lock` repairs a failure."""
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Iterable
 from importlib import metadata

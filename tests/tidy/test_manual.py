@@ -1,7 +1,5 @@
 """The generated parts of the manual are current, and the tests that its guarantees cite exist."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Modules and classes can be found by their names. The rules: tests/support/tidy_names.py."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

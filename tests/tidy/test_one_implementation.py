@@ -1,7 +1,5 @@
 """Shared helpers are not reimplemented. Boot is exempt, since it imports nothing else from Headworks."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

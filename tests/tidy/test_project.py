@@ -1,7 +1,5 @@
 """The project's packaging promises: few dependencies, permissive licences and a changelog."""
 
-from __future__ import annotations
-
 import re
 import sys
 import tomllib

@@ -1,7 +1,5 @@
 """The response types that mypy checks commands against agree with the API."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

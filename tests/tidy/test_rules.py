@@ -1,7 +1,5 @@
 """Every file follows the conventions in CONTRIBUTING.md, as implemented in tests/support/tidy.py."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every test and every source package has a subject, and the unit tests mirror the source."""
 
-from __future__ import annotations
-
 import fnmatch
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs mypy and ruff."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Where the deployed apps of a home are, with and without `apps_directory`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.home import Layout, apps_directory, watched_path

@@ -1,7 +1,5 @@
 """The programs that a running 0.5.0 starts by name still run after an update in place."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import subprocess

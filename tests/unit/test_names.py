@@ -1,7 +1,5 @@
 """Name resolution for commands, API requests and sessions."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import NotFound, Refused

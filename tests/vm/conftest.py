@@ -4,8 +4,6 @@ By default, the session builds the image if necessary and starts a machine of it
 the machine that `tests/vm/machine up` started there, and reboots it only if TEST_VM_REBOOT=1.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

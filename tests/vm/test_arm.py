@@ -3,8 +3,6 @@
 The module starts a machine of its own. With TEST_VM_ARM set, it attaches to the one in that directory.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

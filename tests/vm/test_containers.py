@@ -1,7 +1,5 @@
 """Rootless containers under a system service, from a registry in the guest. The tests build on each other."""
 
-from __future__ import annotations
-
 import base64
 import json
 import shlex

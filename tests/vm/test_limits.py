@@ -1,7 +1,5 @@
 """Resource limits on a kernel with cgroup v2 controllers, for each way to run a platform."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Drift in real system settings, and a node that cloud-init installs and joins."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

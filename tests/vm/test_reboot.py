@@ -1,7 +1,5 @@
 """Reboots the machine once and runs the checks that the other modules appended to `vm.after_reboot`."""
 
-from __future__ import annotations
-
 from support.vm import Vm, eventually
 
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"

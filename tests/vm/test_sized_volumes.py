@@ -1,7 +1,5 @@
 """Sized volumes of an unprivileged platform: online growth, LVM, and attachment at boot."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.vm import Vm, VmPlatform, eventually

@@ -3,8 +3,6 @@
 The installation is cached in build/windows, or in the directory TEST_WINDOWS. Runs that share it take turns.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

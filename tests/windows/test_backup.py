@@ -1,7 +1,5 @@
 """A running platform is backed up to a file, and restored over its home."""
 
-from __future__ import annotations
-
 from support.windows_site import WindowsSite
 
 

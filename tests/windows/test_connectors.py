@@ -1,7 +1,5 @@
 """Stages on Windows, against real servers on the Linux side."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

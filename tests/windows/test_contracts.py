@@ -1,7 +1,5 @@
 """The contracts of the operating system interface, run by Windows CPython against the installed wheel."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

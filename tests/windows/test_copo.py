@@ -1,7 +1,5 @@
 """An imported Copo configuration, whose processes share data over the named pipe."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

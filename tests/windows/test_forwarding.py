@@ -1,7 +1,5 @@
 """A plant PC forwards its records to a Linux server over TLS, exactly once, through kills and an outage."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

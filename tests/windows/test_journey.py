@@ -1,7 +1,5 @@
 """A single node on Windows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

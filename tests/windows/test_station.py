@@ -1,7 +1,5 @@
 """The station example on Windows."""
 
-from __future__ import annotations
-
 import json
 
 from support.ports import free_port

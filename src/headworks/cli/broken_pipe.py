@@ -5,8 +5,6 @@ A thread therefore waits for stdout to hang up and then interrupts the command, 
 is otherwise unused and ignored by default.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import stat

@@ -3,8 +3,6 @@
 Read next: `remote/working_copy.py`.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 
 from headworks.cli.context import CliContext

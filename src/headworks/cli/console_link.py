@@ -1,7 +1,5 @@
 """The pointer to the console that `hw up` shows for a platform with dashboards."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 

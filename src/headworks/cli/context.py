@@ -4,8 +4,6 @@ Results go to stdout, everything else to stderr. A result is the JSON that the A
 view of it, so a table never shows anything that a program could not get.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

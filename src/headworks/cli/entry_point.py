@@ -4,8 +4,6 @@ This is a separate module because importing the others takes a moment, during wh
 next: `main.py`.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import os

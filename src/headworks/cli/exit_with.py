@@ -6,8 +6,6 @@ too. However the wait ends, including by a signal or an error, the platform is s
 Called by `commands/up.py`.
 """
 
-from __future__ import annotations
-
 import math
 import signal
 import time

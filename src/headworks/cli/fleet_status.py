@@ -1,7 +1,5 @@
 """The table of `hw node status`."""
 
-from __future__ import annotations
-
 from headworks.cli.text import Display, columns
 from headworks.client.responses import Fleet, FleetRelease
 from headworks.foundation.control_characters import one_line

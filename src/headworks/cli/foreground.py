@@ -1,7 +1,5 @@
 """`hw up --foreground`: prints the output of all units until a signal stops the platform."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait

@@ -6,8 +6,6 @@ They stay in the parent of a fork, because a process that reaps every child woul
 
 # ruff: noqa: TID251 (needs Linux)
 
-from __future__ import annotations
-
 import os
 import signal
 

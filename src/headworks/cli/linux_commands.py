@@ -1,7 +1,5 @@
 """Refuses the commands that declare a `linux_feature`. On other systems, they work only with `--home ssh://…`."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

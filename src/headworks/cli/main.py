@@ -6,8 +6,6 @@ Command modules are imported on demand to keep startup fast. The table repeats e
 Read next: `context.py`, then the modules in `commands/`.
 """
 
-from __future__ import annotations
-
 import copy
 import errno
 import importlib

@@ -1,7 +1,5 @@
 """Formats the output of `hw node show` and `hw node ls --ansible`."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Sequence

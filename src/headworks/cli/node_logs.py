@@ -1,7 +1,5 @@
 """Selects other nodes and merges their logs with the local ones, for `hw logs`, `hw run` and `hw top`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Options and arguments shared by several commands: platform, unit selection and output format."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reports a plan that cannot be applied. Its obstacle is the error with which applying it would fail."""
 
-from __future__ import annotations
-
 import click
 lazy import msgspec
 

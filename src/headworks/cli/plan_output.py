@@ -1,7 +1,5 @@
 """A configuration plan as JSON and as text."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

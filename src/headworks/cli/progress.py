@@ -5,8 +5,6 @@ and the command keeps waiting. On a terminal, progress is one line that is updat
 change is printed on its own line.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import time

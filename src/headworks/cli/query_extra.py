@@ -1,7 +1,5 @@
 """Provides DuckDB and pyarrow to the commands that read or change a history."""
 
-from __future__ import annotations
-
 from headworks.cli.context import CliContext
 from headworks.errors import Refused
 from headworks.extras import is_installed

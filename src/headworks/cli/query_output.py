@@ -1,7 +1,5 @@
 """Prints the result of a query once all its rows are computed, so that a failure leaves no partial output."""
 
-from __future__ import annotations
-
 import csv
 import json
 import math

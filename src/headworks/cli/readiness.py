@@ -1,7 +1,5 @@
 """`--wait` of `hw up` and `hw apply`: waits until the units are ready, or reports those that failed."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Sequence
 

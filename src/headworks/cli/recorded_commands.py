@@ -1,7 +1,5 @@
 """Records the commands that bypass the API in the change history. Each declares that; see `declaration.py`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

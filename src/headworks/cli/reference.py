@@ -3,8 +3,6 @@
 `python -m headworks.cli.reference DIRECTORY` writes them into a checkout; a test compares them.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The steps of `hw plan`, `apply`, `up`, `down` and `service` that concern replicated services."""
 
-from __future__ import annotations
-
 lazy import hashlib
 
 lazy import msgspec

@@ -1,7 +1,5 @@
 """Finds the provisioned service that a command names."""
 
-from __future__ import annotations
-
 from headworks.cli.commands.configuration import applied
 from headworks.cli.context import CliContext
 from headworks.errors import NotFound

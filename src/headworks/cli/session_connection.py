@@ -6,8 +6,6 @@ Requests are deduplicated by ID, so nothing runs twice. For the protocol, see `h
 
 # ruff: noqa: TID251 (needs Linux)
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -3,8 +3,6 @@
 prompt_toolkit draws it and keeps it below the output of timers and triggers. Called by `commands/sessions.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import AsyncGenerator, Iterable

@@ -3,8 +3,6 @@
 Read next: `session_connection.py`, `session_prompt.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -4,8 +4,6 @@ Piped output is never truncated (`Display.width` is None). rich could do all thi
 whole of `hw ps` may take, so only live tables (`commands/values.py`) use it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Sequence

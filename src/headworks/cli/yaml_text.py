@@ -5,8 +5,6 @@ date or boolean. Nearly all strings clearly cannot, and are written directly. Th
 strings, still go through PyYAML, cached by value and depth. Repeated objects are written out in full, not as aliases.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from functools import lru_cache

@@ -14,8 +14,6 @@ and give the reason in the field `stale`. Other requests wait up to `away_s` sec
 Read next: `calls.py`, `boot.py`, `offline.py`, `find_home.py` (platform selection).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

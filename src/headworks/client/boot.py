@@ -3,8 +3,6 @@
 Read next: `host/boot_client_blocking.py`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 lazy from importlib.util import find_spec
 

@@ -6,8 +6,6 @@ While boot replaces the system process, a request waits in the socket's backlog 
 process looks the same as an absent one, so `SystemWait` (`__init__.py`) asks boot which it is.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Callable, Iterator

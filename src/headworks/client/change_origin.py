@@ -3,8 +3,6 @@
 It is sent in a header, which older system processes ignore. `system/api/events/recording.py` adds it to the history.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Records the changes that a command makes without the API, in the home or in the broker."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

@@ -16,8 +16,6 @@ until it gets its own or takes this one over (`home_for`). Likewise, changing `p
 does not create a second home unless the user asks for one.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -4,8 +4,6 @@ Requests for a credential are sent to `/as/CREDENTIAL/…`. Unlike a header, tha
 system process. The credential is not kept in the environment, where a platform or build would inherit it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -7,8 +7,6 @@ It raises Unavailable when the system process exits; call it again to reconnect.
 for the message types.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncGenerator, Sequence

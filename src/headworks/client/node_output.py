@@ -8,8 +8,6 @@ Remote runs have names such as `main/api#7@edge-1`. The wire format is in `host/
 """
 
 # ruff: noqa: TID251 (needs Linux)
-from __future__ import annotations
-
 import json
 import re
 import select

@@ -4,8 +4,6 @@ They have the API's format, plus the reason in the field `stale`. `wanted` is nu
 the desired state. The actual state comes from boot, or from the PID files in the instance directories.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

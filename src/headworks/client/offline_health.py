@@ -4,8 +4,6 @@ The readings are evaluated against the default thresholds, because only the syst
 health of units, the store and topics is unknown.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ Its name is a digest of what a caller must have in common with the console: the 
 and network. Any other caller finds no socket, and runs its command itself.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from hashlib import sha256

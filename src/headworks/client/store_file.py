@@ -4,8 +4,6 @@ Used by `hw doctor` to check integrity, by `hw store` to salvage a damaged store
 The file may be damaged, locked or from another version; anything unreadable is skipped.
 """
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from pathlib import Path
 

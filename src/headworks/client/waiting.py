@@ -1,7 +1,5 @@
 """Support for callers that poll the platform: retry while it restarts, and give up when it cannot make progress."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar

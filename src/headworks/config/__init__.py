@@ -13,8 +13,6 @@ Exports are imported lazily, so that commands such as `hw ps` do not load pydant
 Read next: `loading.py`.
 """
 
-from __future__ import annotations
-
 lazy from headworks.config.building.host_checks import Checks
 lazy from headworks.config.loading import Loaded, load, validate
 lazy from headworks.config.planning import Change, Plan, plan

@@ -3,8 +3,6 @@
 The broker reports its own certificate (`streams/broker/problem_reports.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads the validity and the host names of a PEM certificate."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import NamedTuple

@@ -9,8 +9,6 @@ and to the environment of units.
 Read next: `streams/kafka/connection.py`.
 """
 
-from __future__ import annotations
-
 import os
 
 import msgspec

@@ -8,8 +8,6 @@ are needed before that, so they become `modules/APP/…` (`home.watched_path`).
 Called by `operations/releases/preparation.py`. Read next: `loading.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

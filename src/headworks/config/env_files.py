@@ -4,8 +4,6 @@ The syntax is in `reading/env_file_syntax.py`. Called by `run_environment.py`, `
 and `operations/drift.py`, which reports changed files.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 

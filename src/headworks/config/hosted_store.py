@@ -1,7 +1,5 @@
 """The names and addresses of the replicated services that `hw store host` declares."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -3,8 +3,6 @@
 References such as `${secret:NAME}` stay visible. `secret_rules.py` decides what a password is.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import lru_cache

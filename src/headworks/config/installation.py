@@ -1,7 +1,5 @@
 """Adapts an app's configuration to one installation of it: its name, variables and generated secrets."""
 
-from __future__ import annotations
-
 import re
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ They are the values that runs have received (`secret_history.py`), the files in 
 current configuration, which cover units that have not run yet. `headworks/foundation/redact.py` removes them from text.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator

@@ -10,8 +10,6 @@ No step stops at the first error: each reports it and continues with the valid p
 Read next: `reading/yaml_nodes.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

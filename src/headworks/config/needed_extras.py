@@ -1,7 +1,5 @@
 """The package extras that a configuration needs on the node that runs it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from headworks.config.store_address import CLIENTS

@@ -3,8 +3,6 @@
 `nodes/identity.py` and `system/cluster/members.py` write the files that are read here, so both work offline.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

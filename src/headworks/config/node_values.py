@@ -6,8 +6,6 @@ change the structure of a query or an address. Functions raise VariableError.
 Called by `run_environment.py`. Read next: `connector_api/lists/node_lists.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable

@@ -6,8 +6,6 @@ change or a rotated password therefore needs no restart. The file refers to secr
 Read next: `foundation/outbound.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar

@@ -17,8 +17,6 @@ Reasons are summaries; `differences/` lists every setting in full.
 Read next: `reading/variables.py`, which explains why a changed variable appears here as a changed command.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

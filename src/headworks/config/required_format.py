@@ -3,8 +3,6 @@
 Read first: `model/home_format.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 

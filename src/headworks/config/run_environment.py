@@ -10,8 +10,6 @@ lists the values for redaction.
 The system process uses this module at every start, so it must not import pydantic or YAML.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ A version record maps fingerprints to versions, and applies only while the file 
 a secret local. The record is written first and retains the previous entry, which makes a change atomic.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -6,8 +6,6 @@ each new value durably before the run starts; `known_secrets.py` reads them.
 The file has one JSON line per change, `["main/web", ["value", …]]`, and is readable only by the platform's user.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from contextlib import suppress

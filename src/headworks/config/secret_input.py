@@ -1,7 +1,5 @@
 """Parses the input of `hw secret sync`. Errors never quote it, because any part may be a secret."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -4,8 +4,6 @@
 Values of `${secret:…}` and `${file:…}` need no rule. docs/operations/secrets.md lists the rules for users.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache

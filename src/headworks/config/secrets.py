@@ -1,7 +1,5 @@
 """Reads the secrets behind `${secret:NAME}` and `${file:PATH}`: files that only their owner may read."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -6,8 +6,6 @@ An address is stored and displayed, so passwords must be references, which `secr
 checked here; the engine validates the rest when it connects.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from importlib.util import find_spec

@@ -3,8 +3,6 @@
 The first writer uses the default key, which is also the key of versions without claims. Other writers add a tag.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import NamedTuple, Protocol

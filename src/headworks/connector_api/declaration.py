@@ -1,7 +1,5 @@
 """The types with which a connector declares itself, and the address syntax that most connectors share."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping

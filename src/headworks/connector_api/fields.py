@@ -5,8 +5,6 @@
 Read next: `stage/transforms/fields.py`, which applies the rules.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, tzinfo

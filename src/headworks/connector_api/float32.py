@@ -1,7 +1,5 @@
 """Single-precision numbers, which many devices send."""
 
-from __future__ import annotations
-
 import struct
 
 _pack = struct.Struct(">f").pack

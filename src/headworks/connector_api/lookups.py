@@ -1,7 +1,5 @@
 """The addresses of a stage's `lookup` tables. Implemented in `stage/transforms/lookup_sources.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from headworks.connector_api.declaration import (

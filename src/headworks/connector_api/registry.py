@@ -1,7 +1,5 @@
 """Discovers the connectors in `connectors/*/declaration.py`, and parses stage addresses by scheme."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The option `retention` of tables and archives."""
 
-from __future__ import annotations
-
 from headworks.connector_api.declaration import Problem, interval
 from headworks.foundation.durations import duration
 

@@ -1,7 +1,5 @@
 """The options of a serial port, shared by the connectors that open one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any

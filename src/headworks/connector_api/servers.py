@@ -1,7 +1,5 @@
 """Server addresses and TLS options, shared by the network connectors."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """The options that all table sources share. Implemented in `stage/databases/table_source.py`."""
 
-from __future__ import annotations
-
 from headworks.connector_api.declaration import (
     Problem,
     any_text,

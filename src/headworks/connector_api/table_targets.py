@@ -1,7 +1,5 @@
 """The options that all table targets share. Implemented in `stage/databases/tables.py`."""
 
-from __future__ import annotations
-
 from headworks.connector_api.declaration import Option, OptionCheck, Problem, any_text, choice
 from headworks.connector_api.retention import check_retention
 from headworks.connector_api.table_sources import TABLES

@@ -1,7 +1,5 @@
 """Chooses the stage whose files are the history of a topic. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from headworks.connector_api.registry import ARCHIVE_KINDS, LOCAL_ARCHIVE_KINDS, connectors_of

@@ -3,8 +3,6 @@
 `connectors/kafka/` declares its source and target.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from headworks.connector_api.declaration import Scheme, split_path

@@ -1,7 +1,5 @@
 """Finds the schemes and options of a stage that older releases lack. Read next: `config/required_format.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

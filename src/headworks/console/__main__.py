@@ -3,8 +3,6 @@
 It is safe to kill at any time: open pages reconnect, and nothing else is affected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

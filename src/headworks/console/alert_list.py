@@ -5,8 +5,6 @@ platform. Entries are those of `GET /v1/alerts?all=1`. One without `raised_at` i
 of a unit has its explanation from `GET /v1/problems` in `problem`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

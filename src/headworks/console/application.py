@@ -21,8 +21,6 @@
 All URLs are relative, so a reverse proxy can publish the console under any path.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

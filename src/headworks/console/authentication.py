@@ -5,8 +5,6 @@ user in a header, which is ignored from any other address. The system process st
 (`system/access/`). They are cached here until a grant changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from contextlib import suppress

@@ -8,8 +8,6 @@ Each tab collects its pending updates when it is ready to send (`tab.py`). See `
 `node_changes.py` for other nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Passes charts and reports to `historian/charts/`, whose process keeps the console responsive and ends when idle."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

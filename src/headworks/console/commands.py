@@ -1,7 +1,5 @@
 """Runs the two `hw` commands that have no API: they need a Kafka client or connectors, which the console lacks."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """The console's error responses, in the format of the platform API."""
 
-from __future__ import annotations
-
 from starlette.responses import Response
 
 from headworks.errors import Error

@@ -8,8 +8,6 @@
 It also strips the path prefix of a reverse proxy. Authentication is in `authentication.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import Any

@@ -6,8 +6,6 @@ recovers or is removed. A single-node platform is not polled.
 Used by `changes.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from concurrent.futures import ThreadPoolExecutor

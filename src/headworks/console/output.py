@@ -4,8 +4,6 @@ Like `hw logs`, it reads the files directly, so searching gigabytes does not loa
 that is down.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

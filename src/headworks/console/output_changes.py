@@ -4,8 +4,6 @@ Tabs receive only the end offset, and fetch the lines that they show (`output.py
 second.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Container
 from contextlib import aclosing, suppress

@@ -19,8 +19,6 @@ Imports must have the form `import { a, b as c } from "./file.js";`, and `export
 forms are rejected; a test bundles the page.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import posixpath

@@ -6,8 +6,6 @@ redacts the response (`system/api/access/`).
 In a cluster, lists cover all nodes unless the request specifies units or a `node`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """Starts the resident process of `hw query` and `hw report` (`cli/resident/`) when one of them connects."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -3,8 +3,6 @@
 The console is not a unit, so this service stands in for it behind `proxy:`, which owns certificates and routes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import closing, suppress

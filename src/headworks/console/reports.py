@@ -4,8 +4,6 @@ Spreadsheets use the URLs under `api/v1/`, which accept and ask for Basic authen
 same ones without that prefix, where an expired session does not make the browser ask for a password.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncGenerator, AsyncIterator

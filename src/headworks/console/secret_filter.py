@@ -1,7 +1,5 @@
 """Redacts secrets from everything that is sent to browsers, including unit output."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -3,8 +3,6 @@
 Read next: `headworks/foundation/http_server.py`, which it shares with the system process.
 """
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ The page receives several years of zone transitions with its first response. Bro
 tenth of a second to load a zone.
 """
 
-from __future__ import annotations
-
 import os
 from datetime import datetime
 from functools import cache

@@ -10,8 +10,6 @@ is the tab's request. It receives this immediately and after each change:
 are as in `GET /v1/units`, which takes the same parameters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Searches the live signals of all nodes and the archives of this one. Read next: `signals/catalog.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import TypeVar

@@ -4,8 +4,6 @@ It is read-only, and shows the names and states of units but no output. With `fr
 since browsers send no cookies from a cross-site frame. All other pages forbid framing (`guard.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable, Sequence

@@ -15,8 +15,6 @@ A slow tab gets fewer messages: only the latest state of units, and the newest e
 The page detects a lost connection by missing heartbeats.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

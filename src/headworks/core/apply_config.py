@@ -6,8 +6,6 @@ state until their runs have ended (core/supervision/supervise.py stops them). Ot
 Called by core/fold.py, and by the system process after a restart (`with_derived`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

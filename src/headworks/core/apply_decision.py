@@ -4,8 +4,6 @@ The rules are in core/supervision/supervise.py and core/scheduling/fire_triggers
 core/decide.py applies each decision as soon as it is made.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from sys import intern
 from typing import Any

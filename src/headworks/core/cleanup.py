@@ -7,8 +7,6 @@ use are never candidates.
 Called by `system/cleanup/disk_cleaner.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal
 

@@ -6,8 +6,6 @@ holds them; they are added when it is replaced. The programs next to the file ar
 Called by `apply_config.py`; `system/api/deployment/file_rollback.py` reads the records.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.core.draft import Draft, put_release

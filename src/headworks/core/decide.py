@@ -7,8 +7,6 @@ executes its `pending_effects`.
 Decisions are level-triggered: a check is correct without an event; events only make it happen sooner.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from itertools import chain
 

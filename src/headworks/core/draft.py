@@ -5,8 +5,6 @@ functions track the changed store keys, the instances to check and the events to
 bookkeeping with the draft.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -6,8 +6,6 @@ no longer current, have no effect. Decisions are made in core/decide.py, not her
 Called by core/turn.py. Read next: core/apply_config.py, which turns a configuration into instances.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

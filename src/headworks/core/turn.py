@@ -1,7 +1,5 @@
 """One turn of the loop as a pure function from events to effects. system/loop/loop.py executes the result."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

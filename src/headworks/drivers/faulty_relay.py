@@ -3,8 +3,6 @@
 It uses threads, so it keeps working while a faulty driver blocks its event loop.
 """
 
-from __future__ import annotations
-
 import socket
 import socketserver
 import threading

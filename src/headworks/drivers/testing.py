@@ -4,8 +4,6 @@ The real poller reads a simulated device through a relay that injects faults. Wh
 correct or bad, a poll must end, and the driver must recover.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

@@ -1,7 +1,5 @@
 """Server addresses: `HOST:PORT`, and URLs that are safe to display. Pure."""
 
-from __future__ import annotations
-
 lazy from ipaddress import ip_address
 
 

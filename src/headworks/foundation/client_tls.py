@@ -3,8 +3,6 @@
 `ssl` is imported on first use, because commands that only parse an address must start quickly.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Removes or escapes control characters, so that untrusted text is safe to show in a terminal or a message."""
 
-from __future__ import annotations
-
 import json
 
 from headworks.foundation.regexes import regex

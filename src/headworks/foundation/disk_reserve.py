@@ -7,8 +7,6 @@ similar files, large ones the write-ahead log of the store (`store/sqlite/file_s
 `system/cleanup/reserve_keeper.py` refills the reserve, and reports its use.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ The broker and the system process share these numbers, so that consumed records 
 needed. Free space never includes the reserve, which is allocated (`disk_reserve.py`).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from typing import NamedTuple

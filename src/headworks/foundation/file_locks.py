@@ -1,7 +1,5 @@
 """Shared and exclusive locks on an existing file or directory, with a wait that can be abandoned."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator

@@ -6,8 +6,6 @@ continues without the result.
 Used by `config/building/host_checks.py` and `operations/doctor/`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from queue import Empty, SimpleQueue

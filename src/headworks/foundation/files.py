@@ -5,8 +5,6 @@ reports success. New directories need no call: ext4, XFS and Btrfs persist them 
 `tests/tidy/test_durability.py` checks the writes that bypass this module.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -5,8 +5,6 @@ its protocol classes are therefore used. Used by `system/transport/server.py` an
 limits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import suppress

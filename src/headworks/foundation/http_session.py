@@ -4,8 +4,6 @@ It applies the proxy and the CAs of `outbound.py`. Errors omit the path and the 
 `open_url` follows redirects. The platform's own API has a smaller client in `http_client.py`.
 """
 
-from __future__ import annotations
-
 import http.client
 import logging
 import ssl

@@ -3,8 +3,6 @@
 `headworks/extras.py` lists the extras.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A cached property for values that take network requests to compute."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar, cast
 

@@ -1,7 +1,5 @@
 """Opens the listening socket of the console or the SQL endpoint."""
 
-from __future__ import annotations
-
 import socket
 
 from headworks.errors import Refused, Unavailable

@@ -6,8 +6,6 @@ precedence in both cases. `config/outbound.py` reads the setting of a home.
 Read next: `http_session.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 These reads never block on a disk or a server. For processes, see `host/processes.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

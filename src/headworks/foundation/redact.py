@@ -4,8 +4,6 @@ Known secrets (`config/known_secrets.py`) are replaced wherever they occur, also
 in a URL. Patterns additionally catch unknown ones: `password=…`, `Authorization: …`, `user:password@host`.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

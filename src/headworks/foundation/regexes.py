@@ -4,8 +4,6 @@ Compiling one takes up to a millisecond. Modules that every command or every sta
 constants, because most processes never need most of them.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, cast
 

@@ -3,8 +3,6 @@
 Callers close the connections themselves.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 CHUNK_BYTES = 256 * 1024

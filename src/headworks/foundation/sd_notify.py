@@ -4,8 +4,6 @@ Heartbeats come from the event loop, so they stop if it hangs. The socket is ope
 later run out of file descriptors. `hwboot` has its own implementation for systemd.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Formatting of counts, lists, sizes and percentages, and batching by size. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Keeps a spreadsheet from evaluating the text in a CSV file."""
 
-from __future__ import annotations
-
 import re
 
 # Spreadsheets in many locales split cells at semicolons or tabs, and then ignore the quotes of a later field.

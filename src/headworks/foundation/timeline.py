@@ -12,8 +12,6 @@ Only the system process writes the ledger (`system/clock_monitor.py`). Every rea
 itself, so a step counts before it is recorded, and also if it cannot be recorded.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import threading

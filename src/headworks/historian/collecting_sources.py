@@ -1,7 +1,5 @@
 """Fetches the collection spans of a topic's sources, for reports and charts."""
 
-from __future__ import annotations
-
 from urllib.parse import urlencode
 
 import msgspec

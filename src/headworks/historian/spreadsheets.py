@@ -3,8 +3,6 @@
 No text becomes a formula or a link: a workbook's cells have explicit types, and CSV has an apostrophe before such text.
 """
 
-from __future__ import annotations
-
 import codecs
 import csv
 import io

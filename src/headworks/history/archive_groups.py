@@ -1,7 +1,5 @@
 """Recognizes the consumer groups of archives, so that a redriven record is archived once."""
 
-from __future__ import annotations
-
 from headworks.connector_api.registry import ARCHIVE_KINDS
 from headworks.model.stage.specs import stage_of_group, target_of_group
 from headworks.streams.client.dead_letters import original_of

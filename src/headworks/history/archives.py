@@ -1,7 +1,5 @@
 """Finds the files of a stage's Parquet target, for `hw query` and for charts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

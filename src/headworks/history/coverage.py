@@ -1,7 +1,5 @@
 """The periods that a history has and lacks. Pure. `ArchiveSnapshot.gaps` and `.coverage` return these types."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Literal, NamedTuple

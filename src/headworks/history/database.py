@@ -1,7 +1,5 @@
 """The DuckDB session of a change or report. It spills to a scratch directory, and can open no other file."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator

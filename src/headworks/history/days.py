@@ -1,7 +1,5 @@
 """Divides a history into UTC days, and sorts each in bounded memory. See `ArchiveSnapshot.days`."""
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence

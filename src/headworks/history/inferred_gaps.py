@@ -4,8 +4,6 @@ Original files have consecutive numbers, the lineage lists the merged and recomp
 counts the files of each date. Read next: `overlap.py`, which finds the records themselves.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

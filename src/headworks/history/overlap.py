@@ -3,8 +3,6 @@
 Rows have no offsets, so they are matched by key and time. Of equal records, an archive keeps the last ones.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter
 from collections.abc import Iterator, Sequence

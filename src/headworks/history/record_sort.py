@@ -1,7 +1,5 @@
 """A stable sort of records in bounded memory. Unlike `files/external_sort.py`, it needs no extra."""
 
-from __future__ import annotations
-
 import heapq
 import tempfile
 from collections.abc import Callable, Iterable, Iterator

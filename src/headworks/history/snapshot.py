@@ -4,8 +4,6 @@ An archive commits its offsets together with its files. So the files up to one c
 offsets on, have each record exactly once, whatever their timestamps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import groupby

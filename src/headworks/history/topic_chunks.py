@@ -9,8 +9,6 @@ A chunk omits the copies that a redrive has appended, because their originals ar
 Read next: `historian/queries/conversion.py`, `historian/charts/topic_scan.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence

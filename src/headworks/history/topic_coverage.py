@@ -4,8 +4,6 @@ The embedded broker records its deletions. For an external cluster and for the d
 are presumed to be no newer than the next ones.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

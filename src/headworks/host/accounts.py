@@ -1,7 +1,5 @@
 """User accounts. Root acts as the platform's user, so that this user can access the files that root writes."""
 
-from __future__ import annotations
-
 import getpass
 import os
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ The comment of each line identifies the home, because several platforms may shar
 preserved byte for byte.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os

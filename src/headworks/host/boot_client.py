@@ -11,8 +11,6 @@ is down, every request raises `Unavailable`; reconnect, call `list`, and continu
 Read next: `boot_process` (installing and starting boot), `boot_client_blocking`, `boot_protocol`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence

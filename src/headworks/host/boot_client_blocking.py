@@ -3,8 +3,6 @@
 Read next: `boot_protocol.py`, and `boot_client.py`, the asyncio client.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -6,8 +6,6 @@ and the link `modules/hwboot` is replaced atomically, so boot never starts from 
 systems than Linux run `portable_boot` from the installation instead.
 """
 
-from __future__ import annotations
-
 import hashlib
 import importlib.util
 import json

@@ -3,8 +3,6 @@
 `boot_client_blocking.py` is the blocking client, `boot_client.py` the asyncio client.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Mapping

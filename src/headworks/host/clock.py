@@ -8,8 +8,6 @@ clock by cancelling a timer; without that, a schedule could be up to a minute la
 Read next: `headworks/model/state.py:Now`, `headworks/system/startup/steady_clock.py` (chooses the offset).
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import math

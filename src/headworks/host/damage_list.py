@@ -12,8 +12,6 @@ acknowledges the damage. There are two kinds:
 A journal's directory may also contain a `heal` file, which describes corruption that has yet to be quarantined.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path

@@ -13,8 +13,6 @@ load; until then, each new run discards the files of the previous attempt.
 Read next: `system/runs/data_directories.py`, `operations/backup/dumps.py`.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import threading

@@ -6,8 +6,6 @@ links count once, and the disk reserve is excluded.
 Used by `system/cleanup/disk_cleaner.py`.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections import Counter

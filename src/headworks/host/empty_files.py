@@ -4,8 +4,6 @@ Some files are empty by design, so sizes are compared with each package's RECORD
 `operations/doctor/installation.py`, and by `hw self-update`, which must not reuse a damaged package.
 """
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterator
 from pathlib import Path

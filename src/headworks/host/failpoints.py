@@ -5,8 +5,6 @@ startup and removes it just before the kill, so each line applies to one process
 failpoint. Without the file, a failpoint is a no-op.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -12,8 +12,6 @@ of names, which bounds CPU usage.
 Used by `system/scheduling/new_files.py` and `system/scheduling/changed_files.py`. Read next: `glob_listing.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import stat as kinds

@@ -6,8 +6,6 @@ process rewrites the script, so it always runs the platform's current version.
 Read next: `cli/remote/server.py`.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -7,8 +7,6 @@ returns neither inodes nor the directories that it listed.
 Used by `folder_scanner.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

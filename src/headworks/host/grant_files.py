@@ -5,8 +5,6 @@
 Other grants never appear there, because 0.3.0 would ignore their limits.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

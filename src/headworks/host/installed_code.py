@@ -7,8 +7,6 @@ can load, and the name of the run or process. A process without the file predate
 Used by system/processes/own_process.py (replaces outdated processes), system/__main__.py and operations/drift.py.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ is not installed yet. It still lists the services as needing a restart.
 Used by `operations/machine/systemd_service.py` and `operations/machine/nginx_service.py`, as root.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from pathlib import Path

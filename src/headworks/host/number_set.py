@@ -6,8 +6,6 @@ rely on its content. A corrupt byte loses one number.
 Used by `system/scheduling/new_files.py` to remember processed files.
 """
 
-from __future__ import annotations
-
 import sys
 from array import array
 from bisect import bisect_left

@@ -4,8 +4,6 @@ Losing these files costs only a new base copy and a new drill, unless a change o
 Read next: `operations/offsite/`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TypeVar

@@ -4,8 +4,6 @@ Boot sees only a SIGKILL. Reading the log requires root unless `dmesg` is unrest
 as "killed by KILL". Used by `headworks/system/boot/connection.py`.
 """
 
-from __future__ import annotations
-
 import ctypes
 import re
 import time

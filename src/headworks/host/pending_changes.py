@@ -5,8 +5,6 @@ So a killed process still leaves a record, and commands can record changes while
 `system/changes/recorder.py` moves the unlocked files to the history.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

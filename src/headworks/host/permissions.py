@@ -4,8 +4,6 @@ The home itself stays traversable, because units with a `user:` need their socke
 Older versions granted group access, which the system process revokes at startup (`system/assemble.py`).
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -9,8 +9,6 @@ Used by `operations/platform_start.py`; `operations/doctor/processes.py` reports
 service.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

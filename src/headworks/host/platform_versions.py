@@ -14,8 +14,6 @@ Updates preserve unknown fields. Used by `operations/self_update/`,
 `system/startup/version_trial.py`, `system/api/deployment/apps.py`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -12,8 +12,6 @@ server. Another process counts as unrelated only if there is no such explanation
 Used by `probe.py`, `run_connection.py` and `system/runs/port_conflicts.py`. All functions block: call them in a thread.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress

@@ -11,8 +11,6 @@ timeout. Output goes to a memory file instead of a pipe, so leftover processes c
 Probes are scheduled by `headworks/system/runs/probe_schedule.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """The journals of unfinished procedures, as the system process sees them. `operations/procedures.py` writes them."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

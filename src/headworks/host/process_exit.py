@@ -4,8 +4,6 @@ Uses a pidfd, or polls where that is unavailable (Linux before 5.3, some contain
 A zombie counts as exited.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 

@@ -1,7 +1,5 @@
 """Logging to stderr. If the disk is full, the line is dropped and the process continues."""
 
-from __future__ import annotations
-
 import os
 import time
 import traceback

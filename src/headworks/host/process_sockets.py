@@ -3,8 +3,6 @@
 Used by `system/cluster/ports/nginx_control.py` and `system/cluster/ports/dead_peers.py`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -3,8 +3,6 @@
 PIDs are reused, so a PID file also holds the process's start time and the kernel boot ID.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from pathlib import Path
 

@@ -5,8 +5,6 @@ Each change has one archive. The index lists the files of recent configurations,
 Written by `cli/remote/working_copy.py`, and read by `system/api/deployment/file_rollback.py`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tarfile

@@ -6,8 +6,6 @@ which counts shared pages repeatedly. CPU time includes reaped children.
 Called by `headworks/system/runs/usage_meter.py`, once a minute and on request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

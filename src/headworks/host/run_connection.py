@@ -8,8 +8,6 @@ counts as unresponsive.
 Used by `probe.py`. Read next: `port_owners.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Sequence

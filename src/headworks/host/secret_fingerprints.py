@@ -6,8 +6,6 @@ of ordinary variables, and secrets that have left the history. Each instance the
 holds only HMACs of the values, under a per-home key.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

@@ -3,8 +3,6 @@
 The installation, each start and a condition use the same check. Read next: `native/access_control.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

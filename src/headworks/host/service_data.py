@@ -1,7 +1,5 @@
 """Facts about the data of services that are kept in files: old copies, backup times and unfinished upgrades."""
 
-from __future__ import annotations
-
 import glob
 import os
 from collections.abc import Iterable, Iterator

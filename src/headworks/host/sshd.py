@@ -6,8 +6,6 @@ socket unit takes precedence.
 Used by `operations/machine/nginx_service.py`, as root, and by `hw doctor`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

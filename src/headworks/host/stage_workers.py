@@ -3,8 +3,6 @@
 Read next: `headworks/stage/worker.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 

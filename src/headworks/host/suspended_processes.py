@@ -4,8 +4,6 @@ A health check sees only the process that answers it, and a server such as Postg
 limiters suspend processes briefly, so only one that has not run between two scans counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Used by `platform_service.py`, `operations/machine/systemd_service.py` and `operations/machine/nginx_service.py`.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

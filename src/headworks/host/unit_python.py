@@ -16,8 +16,6 @@ the user's environment, and only `modules`. So do units on Windows, which lacks 
 Used by `system/assemble.py`. Rationale: docs/contributors/decisions/units.md.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -5,8 +5,6 @@ derived from the committed state on every turn until an event reports their comp
 idempotent.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """Changes that people make: the settings of a plan, and the entries of the change history."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import UNSET, Struct, UnsetType

@@ -19,8 +19,6 @@ Other entries below `/app` are views of the state: `system/processes/app_tree.py
 Values are JSON (msgspec). Fields that are missing from an older entry take their defaults.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -9,8 +9,6 @@ Derived from the declarations: `digests.py`, `home_format.py`, `operations/self_
 versions in the configuration reference. tests/unit/config/test_declarations.py detects missing and wrong ones.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import KW_ONLY, dataclass

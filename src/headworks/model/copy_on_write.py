@@ -6,8 +6,6 @@ would dominate the turn.
 Used by `State` in model/state.py; `TimerQueue` also by `host/output/output.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, MutableMapping, ValuesView
 from heapq import heapify, heappop, heappush
 from itertools import chain

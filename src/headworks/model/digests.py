@@ -8,8 +8,6 @@ Versions up to 0.3.0 deviate from that rule in a few fields. These exceptions ar
 tests/unit/model/test_released_digests.py.
 """
 
-from __future__ import annotations
-
 import hashlib
 from functools import cache
 from typing import Any, Literal, NamedTuple

@@ -8,8 +8,6 @@ Used by `system/scheduling/input_watcher.py` and `system/runs/run_input.py` for 
 `system/loop/controller.py` for all strings in events.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, TypeVar
 

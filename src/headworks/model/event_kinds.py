@@ -3,8 +3,6 @@
 A kind is a stable identifier: add new ones, but never change a meaning. Run `scripts/generate.py` afterwards.
 """
 
-from __future__ import annotations
-
 UNIT_EVENTS = {
     "RunStarted": "The process started. For a deployed app, `data` includes the `release`.",
     "RunReady": "The run passed its readiness check.",

@@ -5,8 +5,6 @@ twice, or for runs that ended long ago, so folding is idempotent. `HistoryEvent`
 events` and `hw why`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 import msgspec

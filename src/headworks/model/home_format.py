@@ -10,8 +10,6 @@ that older ones must not ignore (`config/required_format.py`), so other homes ca
 (`system/startup/version_trial.py`). Until then the API rejects anything that needs a higher format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -7,8 +7,6 @@ path rules, no NUL in PostgreSQL text), so a key that one store accepts is valid
 the values.
 """
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Iterable
 from functools import lru_cache

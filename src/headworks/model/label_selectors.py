@@ -1,7 +1,5 @@
 """The syntax of label selectors, which units and devices share. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache

@@ -4,8 +4,6 @@ Two validators share them: `config/` reports errors with their location in the f
 rejects what is sent directly to the API.
 """
 
-from __future__ import annotations
-
 import re
 
 NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_-]{0,62}[A-Za-z0-9])?", re.ASCII)  # of units and apps

@@ -1,7 +1,5 @@
 """The settings of off-site backups. `backup:` stores them in the environment of a task."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from headworks.model.specs import PlatformSpec, UnitSpec

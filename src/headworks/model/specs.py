@@ -8,8 +8,6 @@ when a run starts. Durations are in seconds, sizes in bytes. A unit's full name 
 Every new field needs a `Since` declaration; see `compatibility.py`.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Annotated, Literal
 

@@ -7,8 +7,6 @@ Desired and actual state are always separate fields. Fields ending in `_at` are 
 never jumps during the life of the system process (`Now.steady`). Only scheduled times use the wall clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import MutableMapping
 from enum import StrEnum
 from typing import Any, Literal

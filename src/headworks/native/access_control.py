@@ -5,8 +5,6 @@ Entries that deny access are ignored, because their effect depends on group memb
 Read next: `windows/file_security.py`, which reads the lists, and `host/service_code.py`, which selects the paths.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import PureWindowsPath
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The creation time of a file, which tells it from a deleted one whose inode it has reused."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

@@ -1,7 +1,5 @@
 """The ICMP errors of an unconnected UDP socket. Only Linux names the destination that has caused one."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import sys

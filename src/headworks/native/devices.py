@@ -1,7 +1,5 @@
 """Differences in how serial ports and the sockets of device drivers are opened."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """An asyncio loop that supports both `add_reader` and subprocesses. On Windows, each standard loop lacks one."""
 
-from __future__ import annotations
-
 import sys
 
 if sys.platform == "win32":

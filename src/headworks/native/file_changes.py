@@ -8,8 +8,6 @@ An event is only a hint to check the files, so lost or duplicate events are harm
 triggers and dropped archives.
 """
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING
 

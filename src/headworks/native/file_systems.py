@@ -1,7 +1,5 @@
 """Finds the file system of a directory without Linux's mount table."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Passing open files to a child process. Windows passes handles, from which the child makes descriptors."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Linux does not install psutil, and reports more detail through /proc and cgroups; see `host/machine/`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import socket

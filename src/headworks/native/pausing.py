@@ -1,7 +1,5 @@
 """Pausing other processes with `signals.STOP`: detecting that they have stopped, and making sure that they resume."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

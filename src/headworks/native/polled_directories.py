@@ -3,8 +3,6 @@
 ReadDirectoryChangesW reports writes only once they leave the cache, and kqueue needs a descriptor for each file.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import threading

@@ -3,8 +3,6 @@
 PIDs are reused, so a process is identified by its PID and its start time. To start one, see `programs`.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import sys

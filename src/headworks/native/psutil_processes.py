@@ -1,7 +1,5 @@
 """The part of `processes` that psutil implements alike for macOS and Windows."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ On Linux it is an abstract Unix socket, and elsewhere a TCP port on loopback. Bo
 user can bind them, so both ends must check `is_own_user`.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

@@ -1,7 +1,5 @@
 """TCP options and calls that differ between systems. Tuning that a system lacks is skipped."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import sys

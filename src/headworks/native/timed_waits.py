@@ -4,8 +4,6 @@ A Python that was built for glibc before 2.30, such as conda's and the bundle's,
 wall clock. Setting the clock back by an hour then extends `Event.wait(1)` by that hour.
 """
 
-from __future__ import annotations
-
 import ctypes
 import sysconfig
 import threading

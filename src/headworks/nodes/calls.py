@@ -6,8 +6,6 @@
 Error responses have the same format as for any other client (`headworks/errors.py`).
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

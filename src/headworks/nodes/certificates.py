@@ -7,8 +7,6 @@ To revoke one, remove the node from the member list, which is checked on each co
 headworks.nodes.certificates`, with the task as JSON on stdin.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Streams downloads of any size from other nodes to a file. Blocking."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

@@ -5,8 +5,6 @@
 Read next: `system/cluster/apps/orphaned_apps.py`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -5,8 +5,6 @@ Attempts are staggered as in Happy Eyeballs (RFC 8305). The address that last su
 Used by `calls.py`, `own_address.py`, `system/cluster/peers.py` and `system/cluster/ports/published_ports.py`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import selectors

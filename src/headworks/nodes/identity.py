@@ -6,8 +6,6 @@ Certificates name a node `api.NODE.PLATFORM.internal`. These names are not in DN
 authenticated by its certificate.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -10,8 +10,6 @@ single-use secret proves that the new node was invited; the cluster stores only 
     4 bytes    the CRC-32 of all preceding bytes
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import secrets

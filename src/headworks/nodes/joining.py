@@ -4,8 +4,6 @@
 requests the certificate (`system/cluster/membership.py`). The server side is `system/api/cluster/nodes.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -13,8 +13,6 @@ connections, and SSH works while the platform is down.
 Used by `operations/machine/nginx_service.py`, which also installs the service.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -5,8 +5,6 @@ Neither end reads the machine's SSH configuration or keys. `sshd` runs in inetd 
 Used by `system/cluster/edge/tunnels.py`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Detects the address at which other machines most likely reach this one."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterable, Iterator

@@ -22,8 +22,6 @@ The platform runs this nginx and reloads it when services move between nodes, no
 `system/cluster/ports/published_ports.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from base64 import urlsafe_b64encode

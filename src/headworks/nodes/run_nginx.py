@@ -3,8 +3,6 @@
 It first removes the sockets that a killed nginx leaves behind, which the new one could not bind.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import sys

@@ -6,8 +6,6 @@ private key of its certificate, so it stores no further secret. Keys and sealed 
 The system process calls these functions through `certificates.made`.
 """
 
-from __future__ import annotations
-
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM

@@ -1,7 +1,5 @@
 """The files that install Headworks on a bare server: boot.sh, a bundle or wheels, and Debian packages."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

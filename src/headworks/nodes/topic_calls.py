@@ -7,8 +7,6 @@ reason for a refusal. The Kafka protocol follows.
 Used by `topic_link.py` for clients, and by `system/cluster/topics/cluster_topics.py` as a probe.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

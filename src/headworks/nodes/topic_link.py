@@ -11,8 +11,6 @@ The link stores no records: a producer gets its acknowledgement from the broker,
 Started by `system/cluster/topics/cluster_topics.py`. The handshake is in `topic_calls.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

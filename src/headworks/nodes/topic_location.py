@@ -5,8 +5,6 @@ without that file stores its own topics. `system/cluster/topics/cluster_topics.p
 forwards the records.
 """
 
-from __future__ import annotations
-
 import os
 from functools import lru_cache
 from pathlib import Path

@@ -6,8 +6,6 @@ of the published ports (`published.py`) behind port 443 of a cluster node.
 Pure; needs only the HTTP modules of nginx.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby, product

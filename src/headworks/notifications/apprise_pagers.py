@@ -4,8 +4,6 @@ Apprise cannot resolve one of several incidents, so `pagers.py` serves these URL
 alerts the same identity or action (`dedup`, `alias`, `action`) are ignored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ Apprise runs in a child process: it loads all its plugins, and takes its proxy a
 messages may quote credentials, so they are discarded.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

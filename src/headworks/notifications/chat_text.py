@@ -3,8 +3,6 @@
 Each service has its own escapes, and most link a bare address in spite of them. A zero-width space works in all.
 """
 
-from __future__ import annotations
-
 import re
 
 _ACTIVE = re.compile(

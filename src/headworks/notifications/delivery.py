@@ -3,8 +3,6 @@
 `mail.py` and `webhook.py` make the attempts.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -6,8 +6,6 @@ smtps://…
 apprise:APPRISE_URL
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import re

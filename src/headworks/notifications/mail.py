@@ -3,8 +3,6 @@
 The server accepts or rejects each recipient separately, so a retry goes only to the rejected ones.
 """
 
-from __future__ import annotations
-
 import base64
 import smtplib
 import socket

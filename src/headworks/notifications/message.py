@@ -4,8 +4,6 @@ Events about the same unit become one item, with the newest event, their number,
 topics and files are listed as they are. Pure, except for the machine's time zone.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import textwrap

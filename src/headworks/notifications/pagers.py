@@ -3,8 +3,6 @@
 Both services deduplicate by a key that the sender chooses, so a repeated request pages nobody twice.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Verifies the certificates of mail servers and webhook receivers."""
 
-from __future__ import annotations
-
 import ssl
 
 from headworks.errors import Refused

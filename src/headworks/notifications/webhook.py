@@ -3,8 +3,6 @@
 The URLs of chat services are secrets, so errors name only the host.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Records the files that a configuration was applied from, and detects later edits. Read next: `drift.py`."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The applied configuration of this node, for commands that look up a stage or a report."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.client import Client

@@ -12,8 +12,6 @@
 `hw doctor` reports the same problems: `doctor/units.py`, `doctor/processes.py`.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Collection, Iterable, Iterator

@@ -3,8 +3,6 @@
 After `hw self-update`, a platform runs in another environment than the command, and both get the extra.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import shutil

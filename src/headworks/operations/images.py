@@ -1,7 +1,5 @@
 """Pulls the images of a configuration or release before it takes effect."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from headworks.config.outbound import outbound_variables

@@ -3,8 +3,6 @@
 Read next: `cli/commands/import_file.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

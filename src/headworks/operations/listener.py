@@ -1,7 +1,5 @@
 """Progress reporting for operations, which print nothing themselves."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Protocol

@@ -1,7 +1,5 @@
 """The time zone of this machine. A separate module, because every configuration check imports it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

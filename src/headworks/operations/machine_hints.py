@@ -4,8 +4,6 @@ Neither is an error: a directory may be created later, and schedules may be mean
 `cli/commands/configuration.py` before a change, and by `drift.py` for the applied configuration.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

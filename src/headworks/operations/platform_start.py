@@ -5,8 +5,6 @@ Loading a configuration takes about as long as starting an empty platform. A new
 existing home, a start would bring back the units of the last configuration, so the file is loaded first.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

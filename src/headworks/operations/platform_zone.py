@@ -3,8 +3,6 @@
 Read next: `historian/queries/time_zone.py`, which applies it to SQL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import tzinfo
 from typing import NamedTuple

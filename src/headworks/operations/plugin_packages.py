@@ -1,7 +1,5 @@
 """Installs and removes plugin packages, for `hw plugin`. Read next: `headworks/plugins.py`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The platform's service on Windows and macOS. For systemd, see `machine/systemd_service.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path

@@ -8,8 +8,6 @@ until then the platform reports it as a condition (`host/procedures.py`). A proc
 closed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial

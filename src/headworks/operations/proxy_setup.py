@@ -1,7 +1,5 @@
 """Makes sure that nginx is available before a configuration with `proxy:` is applied or deployed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path

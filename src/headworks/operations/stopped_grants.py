@@ -1,7 +1,5 @@
 """Lists, revokes and resumes grants while the platform is stopped, during which sshd still accepts their keys."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ archive stays below 20 MB so that it can be emailed; an oversized part loses its
 The command works in any state of the platform: a part that cannot be retrieved is replaced by the error.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Keeps a newer `hw` from sending settings to an older system process, which would silently drop them."""
 
-from __future__ import annotations
-
 from headworks.client import Client
 from headworks.client.grant import as_platform
 from headworks.config.required_format import required_format

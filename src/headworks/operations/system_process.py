@@ -1,7 +1,5 @@
 """Stops, starts or replaces the system process through boot, while units keep running."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

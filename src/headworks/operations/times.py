@@ -1,7 +1,5 @@
 """Parses and formats times such as `10m`, `14:05` and `2026-12-24 18:00`. Pure, except for the local time zone."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import datetime, timedelta, tzinfo

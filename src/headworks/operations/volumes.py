@@ -4,8 +4,6 @@ A user who can deploy controls the home and the API's responses. Root therefore 
 from them, which `Allocator` validates, and accesses the home and the content of volumes as the platform's user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 

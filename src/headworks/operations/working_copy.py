@@ -1,7 +1,5 @@
 """Loads the stages of a platform or app from its files alone: no home, server or secret is needed."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """Reads the tests of a `NAME.hwtest.yaml`, and reports all its errors with their locations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from decimal import Decimal

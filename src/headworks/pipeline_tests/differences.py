@@ -1,7 +1,5 @@
 """Compares expected and actual results, and formats them in the syntax of test files. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Finds the test files of a configuration."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

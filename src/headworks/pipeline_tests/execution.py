@@ -1,7 +1,5 @@
 """Runs one test. Only the stages between its inputs and its expectations take part."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Writes real records as a test. The expectations come from running that test, so it passes as written."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Computes a report from the records of a test, with the code of `hw report`."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path

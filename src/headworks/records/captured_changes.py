@@ -9,8 +9,6 @@ prefixes its keys with the table. A capture with `table=` flags its last row ins
 record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Literal

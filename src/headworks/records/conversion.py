@@ -12,8 +12,6 @@ The log itself never changes, so a faulty converter can be corrected and its dea
 Used by `headworks/unit/topics.py`, stages and `hw topic`. Read next: `records/sql/record_query.py`.
 """
 
-from __future__ import annotations
-
 import logging
 
 from headworks.errors import Refused

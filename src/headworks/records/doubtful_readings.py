@@ -4,8 +4,6 @@
 as the query makes them, so the doubt travels in a header. Read first: `model/signals/validity.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 

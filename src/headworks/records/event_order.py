@@ -10,8 +10,6 @@ Neither does the arrival time of a message that a broker has retained, or has qu
 to the history, but is no current value, and no evidence about the clock either.
 """
 
-from __future__ import annotations
-
 import time
 
 from headworks.model.signals.device_values import UNSET_BEFORE_MS

@@ -5,8 +5,6 @@ It is a sequence, so code that needs rows, such as a plugin or a dead letter, ta
 Read next: `record_groups.py`, for the columns of the fields.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import suppress

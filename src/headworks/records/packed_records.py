@@ -3,8 +3,6 @@
 They are stored by column, and equal headers of adjacent records only once. The format never outlives a process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain, groupby, repeat
 

@@ -3,8 +3,6 @@
 `hw topic tail --json`, the stdin of triggered runs and that of stage programs all use the same line format.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from contextlib import suppress

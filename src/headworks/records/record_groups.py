@@ -3,8 +3,6 @@
 Read next: `RecordQuery.scan` in `sql/record_query.py`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, compress, count

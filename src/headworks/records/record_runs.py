@@ -5,8 +5,6 @@ A source commits many similar records at once, so a topic consists mostly of suc
 Read next: `decode_columns` in `typed_records.py`, which also verifies that a run has the same fields throughout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 

@@ -3,8 +3,6 @@
 It is a tombstone, so it passes through topics and transforms like a delete. `stage/databases/tables.py` applies it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks.streams.log.record_batch import Record, header_text

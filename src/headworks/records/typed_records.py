@@ -8,8 +8,6 @@ source table without a shared catalog. Fields that the header omits have inferre
 Read next: `model/records/field_types.py`.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -8,8 +8,6 @@ The parsers read weekdays (`Mo-Fr, Su`), times (`06:30`) and lists of dates. The
 shows the valid syntax. Read next: schedules/day_rules.py (roll rules) and schedules/windows.py.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from datetime import UTC, date, datetime, timedelta

@@ -3,8 +3,6 @@
 `zones.py` finds the transitions, and `cron_times.py` computes the occurrences.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

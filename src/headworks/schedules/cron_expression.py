@@ -15,8 +15,6 @@ Errors are `ValueError`s that give the field, the token and the valid syntax. `s
 occurrences, and docs/programs/schedules.md has the full grammar with examples.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import date
 from functools import lru_cache

@@ -9,8 +9,6 @@ whose hour or minute begins with `*` follows elapsed time, and is neither skippe
 Ranges are `(after, until]`, so the end of one, a schedule's cursor, is the start of the next.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from functools import lru_cache

@@ -7,8 +7,6 @@ by its instant, so five closed days that roll onto one open day cause one set of
 `preview` lists upcoming firings, including suppressed ones with the reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import date, timedelta
 from functools import lru_cache

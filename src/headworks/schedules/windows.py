@@ -8,8 +8,6 @@ whole days is not a change.
 schedules/calendar.py defines `Window`, and schedules/zones.py handles clock changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import date
 from functools import lru_cache

@@ -9,8 +9,6 @@ compare by wall time and ignore the fold.
 Read next: schedules/cron_times.py, which finds the matches within spans.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from functools import lru_cache

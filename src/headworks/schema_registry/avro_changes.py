@@ -6,8 +6,6 @@ The rules follow "Schema Resolution" in the Avro specification. Schemas are in t
 returns: names are fully qualified, and each named type is defined once and listed in the mapping.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

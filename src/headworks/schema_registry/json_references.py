@@ -8,8 +8,6 @@
 Only validation and compatibility checks need the bundle. Clients get each schema as it was registered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import urldefrag, urljoin

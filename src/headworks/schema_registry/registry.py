@@ -7,8 +7,6 @@ A schema has one permanent ID across all subjects, because records refer to it. 
 versions until it is permanently deleted.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Schema types, with their validation and compatibility checks. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping, Sequence

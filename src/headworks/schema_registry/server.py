@@ -3,8 +3,6 @@
 Clients keep their connections open and cache schemas, so requests are rare. Read next: `requests.py`.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import socket

@@ -5,8 +5,6 @@ transactional ID, which fences off the others, and reads what they have written.
 earlier ones, and none is made twice.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -8,8 +8,6 @@ A single thread runs the requests one at a time. Timers and triggers end when th
 the front end has it restarted, and `state.py` restores them. Started by `headworks/system/processes/sessions.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

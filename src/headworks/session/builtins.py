@@ -3,8 +3,6 @@
 Each returns human-readable text. Only `executor.py` calls them, one at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from headworks.errors import NotFound, Refused

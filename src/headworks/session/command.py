@@ -7,8 +7,6 @@ not release the parent's resources, so it never returns and disables garbage col
 Used by `executor.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import codecs
 import gc

@@ -6,8 +6,6 @@ so variables need no locks. The queue is bounded, and a timer does not add a req
 Next: `builtins.py` (built-in commands), `command.py` (all others).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

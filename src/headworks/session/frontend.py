@@ -18,8 +18,6 @@ To the front end:
 The front end counts as gone when its process exits, or when it disconnects and does not promptly reconnect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import json

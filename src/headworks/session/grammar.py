@@ -14,8 +14,6 @@ A line is split at the first colon followed by whitespace or the end, so that UR
 `plans.py` (when timers and triggers fire).
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Mapping

@@ -7,8 +7,6 @@ between creates the same request again, which is deduplicated, so each fires exa
 Intervals use a monotonic clock, and times of day use the wall clock.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import datetime, timedelta

@@ -7,8 +7,6 @@ its child, and the TTL breaks cycles.
 See `plans.py` for when they fire, and `executor.py` for how requests run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections.abc import Iterator

@@ -8,8 +8,6 @@ The storage is in `headworks/system/journals/process_folders.py`. Modified by `e
 `scheduler.py`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An asyncio API client, because a session's single thread must not block on the system process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -4,8 +4,6 @@ A device keeps its key in the topics that stages derive from its own, so a note 
 on its averages in `minutes`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 

@@ -6,8 +6,6 @@ each failure. Other devices send when they choose, so their silence counts only 
 Used by `system/runs/source_checks.py`.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 import msgspec

@@ -4,8 +4,6 @@ A catalog never changes, and has one line of text for each signal, so a search i
 fills one with the devices of a node, and `historian/search/` another with the keys in archives.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Sequence
 from functools import cache
 from itertools import compress

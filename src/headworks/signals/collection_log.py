@@ -5,8 +5,6 @@ these reports into a log, and servers keep a copy of each node's log. Every chan
 the growth of an open span.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from operator import attrgetter

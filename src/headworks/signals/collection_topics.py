@@ -1,7 +1,5 @@
 """Follows the records of a source through stages, because its outages affect every topic that they reach. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 

@@ -4,8 +4,6 @@ A device of a list and a gateway each have their own. If the whole source has fa
 which then names the devices. Beyond `LISTED_MAX`, the failures of a stage form a flood, like the alarms of a rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 

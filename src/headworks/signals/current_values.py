@@ -1,7 +1,5 @@
 """Selects the current values from which a rule starts. Pure. Read next: `model/signals/current_values.py`."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 from math import inf
 

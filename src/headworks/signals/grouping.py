@@ -6,8 +6,6 @@ value of a field lasts until the key's next one, so a device can change its line
 A key that has dates in a list counts only while one of its rows is valid, and has the labels of that row.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from fnmatch import fnmatchcase

@@ -4,8 +4,6 @@ An index is built by the first request, and each further one evaluates only the 
 `rechecks.py`). It ignores an outage, which applies to all devices alike.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left, insort
 from collections import Counter

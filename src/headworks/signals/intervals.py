@@ -10,8 +10,6 @@ A device may fail before its interval is learned. Its first gaps therefore give 
 were already irregular.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ A topic inherits both from the topics that stages derive it from, so an average 
 Selectors are those of units: see `model/label_selectors.py`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache, reduce

@@ -3,8 +3,6 @@
 `system/unit_data/station_devices.py` also lists and stores those of edge nodes without a user's request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from itertools import islice
 

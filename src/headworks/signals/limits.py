@@ -4,8 +4,6 @@ A dropped device leaves no trace, so nothing shows when the last one has returne
 fixed time after the last loss.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from headworks.model.health.conditions import Condition, Kind

@@ -4,8 +4,6 @@ Reports of devices do not touch the catalog. A search replaces it once it is old
 building it has taken. So a small plant is always current, and a large one is searched while the next catalog is built.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ Sources record the keys and times that they have delivered, and their logs are n
 archive's moves to the sources first. Read first: `timelines.py`.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ Unlike named values, they have passed through `fields` and `sql`, so topic, key 
 The spellings of bad quality and the outage markers are in `model/signals/validity.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any

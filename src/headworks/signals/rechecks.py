@@ -5,8 +5,6 @@ Updates do no work for this. The records are ordered by their arrival, so a read
 `StageDevices.due` combines the three causes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 A page is merged from sorted runs, one for each stage and state. Only its devices are turned into readings.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

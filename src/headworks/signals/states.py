@@ -10,8 +10,6 @@ The first of these that applies is the state:
 Times are on the monotonic clock, which stages share with the system process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase
 from itertools import islice, takewhile

@@ -3,8 +3,6 @@
 See `model/signals/device_readings.py` for how they arrive, and docs/contributors/formats/unit-data.md for the snapshot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -9,8 +9,6 @@ at 11:00. The cut is at 10:05. A change from 10:00:30 is not held, whereas one f
 and counts. A sampled signal needs no evidence while its readings arrive on time.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence

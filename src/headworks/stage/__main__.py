@@ -1,7 +1,5 @@
 """The command of every stage. It hands the stage to a shared worker if it may, and otherwise runs it."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

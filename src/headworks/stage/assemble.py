@@ -3,8 +3,6 @@
 Database and file drivers are package extras, imported only when a stage needs them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import threading

@@ -3,8 +3,6 @@
 Read next: `streams/client/dead_letter_topics.py`, which writes them.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from itertools import groupby

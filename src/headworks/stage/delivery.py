@@ -11,8 +11,6 @@ In a worker, a healthy delivery leaves its steps to the tick, which commits for 
 Read next: `interface.py`, `tick/`.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

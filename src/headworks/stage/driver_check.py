@@ -3,8 +3,6 @@
 python -m headworks.stage.driver_check HOME DRIVER     # reads the stages as JSON, and prints the problems of each
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

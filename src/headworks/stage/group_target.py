@@ -2,8 +2,6 @@
 committed after the records are accepted, so delivery is at least once.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 

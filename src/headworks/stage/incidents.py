@@ -5,8 +5,6 @@ They are logged, and sent to the system process, which stores them until an oper
 first, the next system process finds them in the log (`system/health/sources/logged_incidents.py`).
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from contextlib import suppress

@@ -5,8 +5,6 @@ commit them together with the records. Methods raise the errors of `headworks.er
 failures, `Refused` for records that the target will never accept, and others for problems that need an operator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 

@@ -3,8 +3,6 @@
 Read next: `signals/feed.py`.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping, Sequence

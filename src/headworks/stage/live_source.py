@@ -7,8 +7,6 @@ Each commit costs a sync, here and in every later stage. So records are held unt
 since the previous batch, which delays none after a quiet period. Receiving continues meanwhile.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -3,8 +3,6 @@
 A running stage does not depend on the system process, so new facts wait in memory while it is unavailable.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from contextlib import suppress

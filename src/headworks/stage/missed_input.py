@@ -4,8 +4,6 @@ Everything is counted, but only a lasting or large loss is a warning: a busy mac
 every restart leaves a short gap.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

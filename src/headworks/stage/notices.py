@@ -1,7 +1,5 @@
 """Warnings about the values of a stream. They expire, because a bad reading is usually over with the next one."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

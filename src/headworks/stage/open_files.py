@@ -1,7 +1,5 @@
 """File descriptors for sources with hundreds of connections."""
 
-from __future__ import annotations
-
 from headworks.native.limits import open_files_limits, set_open_files_limit
 
 

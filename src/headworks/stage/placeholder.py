@@ -14,8 +14,6 @@ Read next: `worker.py`.
 """
 
 # ruff: noqa: TID251 (needs Linux)
-from __future__ import annotations
-
 import hashlib
 import os
 import socket

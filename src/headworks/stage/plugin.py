@@ -7,8 +7,6 @@ An exception dead-letters its record, unless it indicates an environmental failu
 Records wait while the plugin is not installed. Read next: `plugin_loading.py`.
 """
 
-from __future__ import annotations
-
 import inspect
 import threading
 from collections.abc import Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@
 Read next: `headworks/plugins.py`.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 import re

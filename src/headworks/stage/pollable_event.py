@@ -1,7 +1,5 @@
 """An event that can be awaited together with a socket, so that a stop interrupts a long wait for records."""
 
-from __future__ import annotations
-
 import threading
 import weakref
 

@@ -1,7 +1,5 @@
 """`raw:` keeps the payloads of a source that cannot be replayed, so that `hw stage recompute` can read them again."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import cast

@@ -3,8 +3,6 @@
 It runs with the stage's user, directory and environment, reads a `Replay` from stdin, and prints an `Outcome`.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

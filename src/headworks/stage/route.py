@@ -1,7 +1,5 @@
 """The argument of a connector's constructor: one source and one target of a running stage."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import NamedTuple

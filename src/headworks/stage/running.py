@@ -4,8 +4,6 @@ A stage stops after the batches that are being written. The next run writes the 
 exit status shows that, and `hw down` reports it.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

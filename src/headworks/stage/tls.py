@@ -1,7 +1,5 @@
 """How stages connect to other machines: their own TLS options, and the platform's `outbound:` setting."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import time

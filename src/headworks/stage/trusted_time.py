@@ -1,7 +1,5 @@
 """The time by which a stage deletes expired data. Read next: `foundation/timeline.py`."""
 
-from __future__ import annotations
-
 import os
 
 from headworks.errors import Denied

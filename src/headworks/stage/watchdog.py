@@ -4,8 +4,6 @@ They accompany its status reports, so the platform restarts a stage whose report
 stuck in one step does not stop them, because the report itself shows that.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from math import inf

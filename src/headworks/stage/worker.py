@@ -14,8 +14,6 @@ All stages of a worker have the same environment and working directory. Read nex
 """
 
 # ruff: noqa: TID251 (needs Linux)
-from __future__ import annotations
-
 import fcntl
 import gc
 import importlib

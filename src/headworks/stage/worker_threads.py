@@ -4,8 +4,6 @@ A thread inherits the context variables of its creator. They select the stage's 
 (`run_context.py`) and its log. The worker also needs to know when the last thread of a stage has ended.
 """
 
-from __future__ import annotations
-
 import io
 import logging
 import os

@@ -3,8 +3,6 @@
 Next: `sqlite/tables.py` and `zookeeper/draft.py`, which apply them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from headworks.store.types import Delete, Entry, Event, Op, Put

@@ -12,8 +12,6 @@ tests/contracts/store/conftest.py runs on all engines. Document it in docs/clust
 Next: `postgresql/engine.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 

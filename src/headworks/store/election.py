@@ -8,8 +8,6 @@ token and reject smaller ones.
 Next: `store.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing

@@ -6,8 +6,6 @@ these methods and shared by all engines.
 The reference implementation is `tests/support/store_memory.py`. Next: `sqlite/`, the embedded engine.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from typing import Protocol
 

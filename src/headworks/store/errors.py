@@ -9,8 +9,6 @@ Every write has exactly one of three outcomes:
 Next: `types.py`, the data types.
 """
 
-from __future__ import annotations
-
 from headworks.errors import Conflict, NotFound, Refused, Unavailable
 
 

@@ -10,8 +10,6 @@ node (`go`). Requests wait or fail until it has connected to the new endpoint; t
 Next: `move.py`, the migration procedure.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress

@@ -8,8 +8,6 @@ A successful keepalive revalidates the lease even after `until`, which `system/c
 Leaders use `lease.py`, where the loss is permanent.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 

@@ -6,8 +6,6 @@ stops then, before the store deletes the keys. See `kept_lease.py` for keepalive
 Next: `election.py`, leadership on top of a lease.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -12,8 +12,6 @@ silently dropped connection within seconds, regardless of intermediaries.
 Next: `served.py` and `remote.py`, the two ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

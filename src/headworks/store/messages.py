@@ -7,8 +7,6 @@ guarded write into an unguarded one. Tags and field names are part of the wire f
 Next: `link.py`, the transport, and `served.py`, the server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Generic, TypeAlias, TypeVar
 

@@ -11,8 +11,6 @@
 Next: `move.py`, the migration procedure.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing

@@ -12,8 +12,6 @@ long as a holder may rely on the old lease, so no other node can take what it pr
 Used by `system/cluster/store/cluster_store.py`. `move_state.py` describes the entries.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections import defaultdict

@@ -10,8 +10,6 @@ third never returns to the second.
 Next: `movable.py`, which enforces these entries, and `move.py`, which changes them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Literal, TypeVar
 

@@ -9,8 +9,6 @@ counts towards the inner engine's key length.
 Next: `served.py`, which exposes it to other nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 

@@ -16,8 +16,6 @@ in `errors.py`:
 Next: `remote_connection.py`, a single connection, and `served.py`, the server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

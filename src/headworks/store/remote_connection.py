@@ -6,8 +6,6 @@ other requests wait, because a read that overtook it would not show whether it w
 Next: `remote.py`, which handles reconnection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncGenerator, Callable

@@ -11,8 +11,6 @@ Leases belong to the engine that granted them, so after a move their holders fin
 Used by `system/cluster/store/cluster_store.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable

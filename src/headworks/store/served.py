@@ -12,8 +12,6 @@ completes the writes it has received.
 Next: `messages.py` for the requests, `link.py` for the transport.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -3,8 +3,6 @@
 Entries with a lease are omitted, because their holders create them again. `move.py` restores a snapshot.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from typing import Literal
 

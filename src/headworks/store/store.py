@@ -4,8 +4,6 @@ Next: `types.py` for the data types, `engine.py` for the guarantees, `lease.py` 
 recipes.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterable
 from pathlib import Path
 from typing import Any

@@ -6,8 +6,6 @@ is shared by all its changes. In comparisons, a missing key has `create_rev` and
 Next: `validation.py` for valid keys and transactions, `engine.py` for the guarantees.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from msgspec import Struct

@@ -6,8 +6,6 @@ excludes `/a` itself.
 Next: `engine.py`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 

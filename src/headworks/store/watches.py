@@ -10,8 +10,6 @@ A commit costs one lookup per parent of each key, not a scan of all watchers.
 Next: `sqlite/engine.py`, which feeds it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator

@@ -4,8 +4,6 @@ It serves the log of one home over the Kafka protocol until SIGTERM or SIGINT. I
 start or continue, and the system process restarts it. `--host` and `--port` are saved. Read next: `broker/broker.py`.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import io

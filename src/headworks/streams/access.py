@@ -4,8 +4,6 @@ The system process writes `runtime/broker/access` from `broker:` in platform.yam
 seconds. The file holds no passwords, only the keys that `scram.py` needs to verify them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from fnmatch import fnmatchcase

@@ -8,8 +8,6 @@ The file also holds the cluster id, and programs that store their own offsets re
 broker therefore keeps a backup in its own directory, which is used if the file is corrupt or missing.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

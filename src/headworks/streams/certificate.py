@@ -3,8 +3,6 @@
 This finds problems by the same library checks that would make clients reject the certificate.
 """
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 

@@ -7,8 +7,6 @@ servers publish theirs as offset metadata of the group `hw.readers.NODE`.
 Read next: `broker/reader_positions.py`, `system/processes/reader_watch.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

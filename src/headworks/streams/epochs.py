@@ -6,8 +6,6 @@ its original, and none of the later ones. The broker also records its log end of
 Read next: `broker/epoch_history.py`, `stage/positions/choice.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

@@ -5,8 +5,6 @@ sockets, so the receiver trusts the note.
 """
 
 # ruff: noqa: TID251 (needs Linux)
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ The broker writes it (`broker/reader_retention.py`, `broker/disk_pressure.py`), 
 conditions (`system/processes/reader_watch.py`). For an external cluster, that process gathers the same values itself.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Literal
 

@@ -11,8 +11,6 @@ An unknown user also gets a stable salt, which prevents user enumeration. Used b
 `system/processes/broker_access.py` derives the keys.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import os

@@ -5,8 +5,6 @@ loads the state, reconciles it with the processes that boot reports, and continu
 control loop), `assemble.py` (the components), `api/application.py` (request handling).
 """
 
-from __future__ import annotations
-
 import gc
 
 if __name__ == "__main__":

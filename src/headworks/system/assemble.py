@@ -7,8 +7,6 @@ The exit stack closes everything in reverse order. Called by `__main__.py`. Star
 first turn.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack, suppress

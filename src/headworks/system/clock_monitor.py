@@ -3,8 +3,6 @@
 The clocks of other nodes are compared in `system/cluster/fleet/check_ins.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The components that the system process needs to run units. Created by `assemble.py`."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from headworks.host.clock import Clock

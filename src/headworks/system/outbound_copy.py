@@ -1,7 +1,5 @@
 """Keeps the file that other processes read `outbound:` from (`config/outbound.py`) equal to the applied setting."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.config.outbound import store_outbound

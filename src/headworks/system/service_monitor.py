@@ -3,8 +3,6 @@
 A running platform is never stopped for this. Read next: `host/service_code.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Units do not depend on these, so `__main__.py` imports this module while the fir
 phase is in `assemble.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from functools import partial

@@ -3,8 +3,6 @@
 A type applies to a whole column, so `10115` stays a string next to `01067`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Sequence

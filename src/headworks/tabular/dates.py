@@ -3,8 +3,6 @@
 An order such as `dmy` says which part is the day, the month and the year. It is a property of the whole file.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from contextlib import suppress

@@ -4,8 +4,6 @@ Titles may be the starts of the intervals (`00:00`), their ends (`00:15` to `24:
 a clock change, some programs leave cells empty, and others write fewer or more of them.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Detects the encoding of a CSV file, and verifies that the whole file decodes. Read next: `layout.py`."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from typing import IO

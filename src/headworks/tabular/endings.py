@@ -4,8 +4,6 @@ Many finished files lack a final newline, so that alone proves nothing. The last
 too few cells, or if its last number lacks the notation of all those above it: `1.25` below `1.100000E-2`.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -4,8 +4,6 @@ A workbook, or InfluxDB's several tables, are first rewritten as plain CSV in wh
 Read next: `endings.py`, `columns.py`, `times.py`.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import shlex

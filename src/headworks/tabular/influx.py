@@ -1,7 +1,5 @@
 """Reads the CSV of InfluxDB's queries, in which each table has its own annotations and header."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import IO

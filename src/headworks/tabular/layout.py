@@ -3,8 +3,6 @@
 `csv.Sniffer` is not used because it guesses silently, and title rows and decimal commas mislead it.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 import shlex

@@ -3,8 +3,6 @@
 Unlike a spreadsheet, it neither rounds nor groups digits.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, timedelta
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Decides from the order of a file's rows which instant a local time means when the clocks go back. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from datetime import datetime

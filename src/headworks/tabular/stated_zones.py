@@ -1,7 +1,5 @@
 """Recognizes the time zone that an export states, in a title or beside each time. Pure. Read next: `times.py`."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone, tzinfo

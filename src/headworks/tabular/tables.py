@@ -1,7 +1,5 @@
 """Reads the file of a `csv:` address as typed rows."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Callable, Iterator, Mapping

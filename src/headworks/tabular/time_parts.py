@@ -3,8 +3,6 @@
 Read next: `times.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC

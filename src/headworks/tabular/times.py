@@ -4,8 +4,6 @@ A time has two instants in milliseconds, which are usually equal. The first is e
 time, and later if they skip it.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections import defaultdict

@@ -4,8 +4,6 @@ Lists are read during validation, before extras are installed, so this uses only
 evaluated: a workbook stores their results.
 """
 
-from __future__ import annotations
-
 import io
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """An XML parser for files from other people."""
 
-from __future__ import annotations
-
 from xml.parsers import expat
 
 

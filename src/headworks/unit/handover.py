@@ -10,8 +10,6 @@ Each handover costs a rebalance. It happens only during a rolling update, and on
 Used by `topics.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 import time

@@ -4,8 +4,6 @@ The client knows only the loopback address of the topic link, which is of no hel
 each time (`system/api/streaming/topics.py`), because another node may take over while a unit runs.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 

@@ -27,8 +27,6 @@ These functions are thread-safe, and block while the broker is unavailable.
 Read next: `headworks/streams/client/dead_letters.py`.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

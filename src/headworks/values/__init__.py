@@ -20,8 +20,6 @@ See `types.py` for the data types, and `embedded.py` and `redis.py` for the engi
 readings of live sources by topic and key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -8,8 +8,6 @@ Readings that must not be lost belong in a topic.
 docs/contributors/formats/unit-data.md specifies the file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -14,8 +14,6 @@ are resynchronised. When several platforms change a name concurrently, all keep 
 Read next: `embedded.py`, the engine that this extends. `system/unit_data/unit_data.py` starts it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import deque

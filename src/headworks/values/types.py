@@ -8,8 +8,6 @@ Sources send many readings, so each is encoded as an array, `[name, value, at, q
 Read next: `embedded.py`, and `model/report_limits.py` for the valid names and values.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from fnmatch import translate

@@ -1,7 +1,5 @@
 """Servers for client tests: an embedded broker per module and one shared Apache Kafka. Topics are never reused."""
 
-from __future__ import annotations
-
 import itertools
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Administration with three clients, on our broker and on Apache Kafka: topics, settings, records, groups."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from uuid import uuid4

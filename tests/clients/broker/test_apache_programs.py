@@ -1,7 +1,5 @@
 """Apache Kafka's command-line tools against our broker, invoked as in Kafka's documentation."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A chain of stages is changed on Apache Kafka, while all its stages run at the same time."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The client for external clusters commits with a read, as the embedded one does."""
 
-from __future__ import annotations
-
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.broker_server import running

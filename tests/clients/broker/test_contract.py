@@ -3,8 +3,6 @@
 Topic and group names are never reused, so tests can share a server.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Data triggers on an external cluster behave the same with our broker and with Apache Kafka."""
 
-from __future__ import annotations
-
 import json
 import time
 

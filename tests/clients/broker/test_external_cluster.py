@@ -1,7 +1,5 @@
 """Multi-node behaviour of the client for external clusters, on three Apache Kafka nodes."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

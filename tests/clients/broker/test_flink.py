@@ -1,7 +1,5 @@
 """Apache Flink against our broker, with its own connector."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.broker_clients import client, take_until

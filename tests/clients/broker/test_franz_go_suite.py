@@ -3,8 +3,6 @@
 docs/topics/kafka-clients.md explains the exclusions.
 """
 
-from __future__ import annotations
-
 import os
 import re
 

@@ -1,7 +1,5 @@
 """`hw topic export`, `import` and `empty` behave alike on our broker and Kafka, even after an interrupted import."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

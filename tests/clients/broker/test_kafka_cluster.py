@@ -1,7 +1,5 @@
 """A platform whose topics are in a production-like Kafka cluster: three nodes, TLS and a password."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

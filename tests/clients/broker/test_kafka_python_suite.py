@@ -1,7 +1,5 @@
 """kafka-python's integration tests against our broker. docs/topics/kafka-clients.md lists the exclusions."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

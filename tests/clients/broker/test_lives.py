@@ -1,7 +1,5 @@
 """The broker as a process: its address, heartbeats, many clients, and recovery after SIGKILL."""
 
-from __future__ import annotations
-
 import json
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Fuzzes every request type. A malformed request may close its own connection, and affects nothing else."""
 
-from __future__ import annotations
-
 import random
 import struct
 

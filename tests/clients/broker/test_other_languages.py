@@ -1,7 +1,5 @@
 """Clients of other languages against our broker, unchanged: KafkaJS, @platformatic/kafka, franz-go, kcat."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 

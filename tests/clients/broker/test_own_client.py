@@ -1,7 +1,5 @@
 """The clients behind `hw topic` and units behave the same with the embedded broker and with Apache Kafka."""
 
-from __future__ import annotations
-
 import itertools
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """When a cluster rejects one record of many, the error identifies that record, so a stage can dead-letter it."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Refused

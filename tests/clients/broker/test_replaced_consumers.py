@@ -1,7 +1,5 @@
 """A consumer that is replaced or killed mid-transaction resumes at once, and handles each record exactly once."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The schema registry with Confluent's client and serializers, on our broker and on Apache Kafka."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import threading

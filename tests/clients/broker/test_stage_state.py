@@ -1,7 +1,5 @@
 """A stage keeps its state and reads lookups through librdkafka, in the embedded broker and in Apache Kafka."""
 
-from __future__ import annotations
-
 import signal
 import time
 

@@ -1,7 +1,5 @@
 """A one-line configuration change moves the running recorder example to Apache Kafka, and back."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

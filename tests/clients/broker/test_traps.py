@@ -1,7 +1,5 @@
 """Known pitfalls of the Kafka protocol, tested on the wire with requests from an independent implementation."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """Password authentication of stock clients to the embedded broker, over TLS and on the loopback."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Unmodified PostgreSQL clients list the tables of the SQL endpoint, and return the rows of `hw query`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

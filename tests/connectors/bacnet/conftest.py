@@ -1,7 +1,5 @@
 """One Node.js process per test module. Each test starts its own devices."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The BACnet driver against devices that share no code with it."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator, Mapping

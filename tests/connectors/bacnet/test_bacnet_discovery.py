@@ -1,7 +1,5 @@
 """Listing the objects of BACnet devices. The broadcast runs in a network namespace of its own."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

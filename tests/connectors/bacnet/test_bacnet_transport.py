@@ -1,7 +1,5 @@
 """Stages that share a slow trunk, a local port and a process, and devices whose limits change."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

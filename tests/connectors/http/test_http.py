@@ -1,7 +1,5 @@
 """The HTTP target and the poller against servers that fail."""
 
-from __future__ import annotations
-
 import json
 import signal
 import ssl

@@ -1,7 +1,5 @@
 """The poller against APIs with pages, redirects, compression and OAuth."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,7 +1,5 @@
 """`format=influx` against InfluxDB and VictoriaMetrics."""
 
-from __future__ import annotations
-
 import json
 import random
 import uuid

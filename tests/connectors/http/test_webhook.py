@@ -1,7 +1,5 @@
 """The webhook, with requests as services and devices send them. OpenSSL computes the signatures."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import socket

@@ -1,7 +1,5 @@
 """Links to a central Kafka cluster: outages of several days, and bandwidth usage."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import signal

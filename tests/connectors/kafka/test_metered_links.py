@@ -1,7 +1,5 @@
 """Stages transfer each record once, compress uplinks, and batch their writes with `every`."""
 
-from __future__ import annotations
-
 import threading
 import uuid
 from collections.abc import Callable, Iterator

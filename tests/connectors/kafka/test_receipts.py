@@ -1,7 +1,5 @@
 """A link whose position has expired in the target continues from its receipt, with or without read access."""
 
-from __future__ import annotations
-
 import uuid
 
 import pytest

@@ -1,7 +1,5 @@
 """A link drains its backlog even when transferring a batch takes longer than the timeout of a record."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.streams.client.connect import connect

@@ -1,7 +1,5 @@
 """The file source in a real platform, from `hw init --from` to repeated kills."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Instruments on a real socket and a pseudo-terminal, and files with a real broker."""
 
-from __future__ import annotations
-
 import os
 import socket
 import time

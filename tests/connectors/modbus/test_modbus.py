@@ -1,7 +1,5 @@
 """Modbus stages against a pymodbus server."""
 
-from __future__ import annotations
-
 import json
 import signal
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The Modbus source against the quirks of inverters and gateways, which pymodbus's server cannot imitate."""
 
-from __future__ import annotations
-
 import json
 import socketserver
 import struct

@@ -1,7 +1,5 @@
 """Parsing, decoding and request planning of Modbus fields."""
 
-from __future__ import annotations
-
 import json
 import math
 import random

@@ -1,7 +1,5 @@
 """One Modbus stage with many hosts, some of them dead, slow or broken."""
 
-from __future__ import annotations
-
 import json
 import random
 import time

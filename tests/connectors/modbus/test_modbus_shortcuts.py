@@ -1,7 +1,5 @@
 """The shortcuts for integers give exactly the results of pymodbus, the general decoder and `Decimal`."""
 
-from __future__ import annotations
-
 import asyncio
 from decimal import Decimal
 from random import Random

@@ -1,7 +1,5 @@
 """The MQTT source against a real Mosquitto, with crashes of the stage and of both brokers."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Sparkplug B in process: values, sessions, losses and damaged messages."""
 
-from __future__ import annotations
-
 import json
 import random
 import struct

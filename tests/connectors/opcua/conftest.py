@@ -1,7 +1,5 @@
 """Sources that are closed at the end of a test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 

@@ -1,7 +1,5 @@
 """Against node-opcua with small limits, every variable arrives or is named in the status."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

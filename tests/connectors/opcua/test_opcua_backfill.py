@@ -1,7 +1,5 @@
 """With `backfill`, each value that a server has kept is stored once and in order, and the rest stays an outage."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

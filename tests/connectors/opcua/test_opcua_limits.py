@@ -1,7 +1,5 @@
 """Limits, revisions and sequence numbers, with faults injected between the source and asyncua's server."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Changes that share a batch become the same records as changes that arrive alone."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """The OPC UA source against asyncua's server: types, times, restarts, replaced nodes and security."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

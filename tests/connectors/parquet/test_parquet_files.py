@@ -1,7 +1,5 @@
 """Parquet files hold every record with its exact values, and a directory of them can be read as one table."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, time

@@ -1,7 +1,5 @@
 """The S3 target against SeaweedFS, through a proxy that interrupts a commit at each request."""
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Change capture keeps a replica equal to its source, or reports why it cannot."""
 
-from __future__ import annotations
-
 import json
 import random
 import signal

@@ -1,7 +1,5 @@
 """A stage ends its predecessor's session when its login assumes another role, as those of `service:db` do."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """Replicas follow the keys, types and tables of their source, directly and through a topic."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A table target applies captured records without losing rows that it cannot replace."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The option `retention` of a table, and the time index. `tests/faults/stage/test_recompute.py` has PostgreSQL."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from contextlib import closing

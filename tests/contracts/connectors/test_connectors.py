@@ -4,8 +4,6 @@ A new connector needs an entry in `ADDRESSES`, and a way for `Endpoint` to add o
 cannot be replayed and targets that store no position have the weaker contracts of `test_device_connectors.py`.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import threading

@@ -3,8 +3,6 @@
 Pollers and webhooks, which no server feeds by itself, have their own test files.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path

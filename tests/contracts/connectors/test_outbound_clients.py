@@ -1,7 +1,5 @@
 """Every client follows `outbound:`, through tinyproxy to servers with a private CA."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Apache Kafka's own dump tool reads our segments: transactions, compacted batches, indexes."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

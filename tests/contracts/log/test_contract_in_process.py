@@ -1,7 +1,5 @@
 """Runs the Kafka contract suite of `clients/broker` directly on the log, without a broker."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The suite is that of `clients/broker`. `test_contract_in_process.py` covers the log alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

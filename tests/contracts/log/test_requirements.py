@@ -1,7 +1,5 @@
 """The guarantees of the log: corruption detection, rebuildable indexes and Kafka compatibility."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

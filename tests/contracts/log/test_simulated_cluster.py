@@ -1,7 +1,5 @@
 """The simulated cluster that is used for chains of stages responds like the real broker."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Conflict

@@ -1,7 +1,5 @@
 """The protocol that both boot processes serve. It tests the one that this system, or HEADWORKS_PORTABLE, selects."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Local connections: Unix sockets, or named pipes with a token."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Process data, starting programs, stop requests and notifications."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

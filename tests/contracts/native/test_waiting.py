@@ -1,7 +1,5 @@
 """Polling, wake-ups, file changes and the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -4,8 +4,6 @@ Each server-backed engine is a fixture with the methods of `support.store.Engine
 though not always by one, and transactions stay within `store.limits`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Opens the cluster store by its address, on a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from functools import partial

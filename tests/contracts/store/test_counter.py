@@ -1,7 +1,5 @@
 """Transactions of many clients that compete for one entry lose no update."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -3,8 +3,6 @@
 Member failures are in `tests/faults/store/test_etcd_members.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

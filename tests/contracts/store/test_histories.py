@@ -1,7 +1,5 @@
 """Checks the histories of concurrent clients on every engine, and that the checks catch every mutant engine."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.store import Store

@@ -1,7 +1,5 @@
 """Leases expire atomically, never early and with bounded delay. Also covers leader election."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing

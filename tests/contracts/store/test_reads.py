@@ -1,7 +1,5 @@
 """Listing entries: range boundaries and pagination."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.store import Put

@@ -1,7 +1,5 @@
 """Snapshots are consistent while the store is being written."""
 
-from __future__ import annotations
-
 import asyncio
 
 from headworks.store import Delete, Put

@@ -1,7 +1,5 @@
 """The effects, responses and errors of transactions: sections 1.1 to 1.3 of the store's contract."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Conflict

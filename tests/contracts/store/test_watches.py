@@ -1,7 +1,5 @@
 """Watches are ordered, exactly-once, atomic and resumable; they report gaps and isolate slow consumers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 

@@ -1,7 +1,5 @@
 """Values mirrored to Redis: platforms see each other's readings, and none is lost during a Redis outage."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Iterator

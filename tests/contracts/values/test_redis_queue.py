@@ -1,7 +1,5 @@
 """The queue of readings for Redis: its limit, and that data from Redis neither overtakes nor repeats them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

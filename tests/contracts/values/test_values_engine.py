@@ -1,7 +1,5 @@
 """The guarantees of every engine for values (src/headworks/values/__init__.py)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

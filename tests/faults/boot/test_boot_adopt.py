@@ -1,7 +1,5 @@
 """SIGKILL of boot at every point of a start neither loses nor duplicates a child. Uses real processes."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A program gets one stop signal and its full grace period. Uses real processes that count their signals."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Concurrent installation and startup of boot, the system process's client, and a full disk, with real processes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

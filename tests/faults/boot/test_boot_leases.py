@@ -1,7 +1,5 @@
 """A run is killed when its lease expires, whatever happens to boot. Uses real processes and the real clock."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Notifications from a run to boot, and the listening sockets that a run inherits. Uses real processes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

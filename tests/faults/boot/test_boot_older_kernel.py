@@ -1,7 +1,5 @@
 """Boot signals and monitors processes on kernels without pidfds."""
 
-from __future__ import annotations
-
 import errno
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Boot on its own shuts everything down in order, leaves no orphans and exits with status 0."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

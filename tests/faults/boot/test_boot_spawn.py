@@ -1,7 +1,5 @@
 """The environment in which boot starts a program, and how its exit is reported. Uses real processes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import resource

@@ -1,7 +1,5 @@
 """A stop terminates the whole process tree of a run, including detached grandchildren. Uses real processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

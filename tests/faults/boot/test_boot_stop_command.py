@@ -1,7 +1,5 @@
 """Stop commands with real processes, including when boot is killed during the stop."""
 
-from __future__ import annotations
-
 import os
 import signal
 

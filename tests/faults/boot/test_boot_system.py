@@ -1,7 +1,5 @@
 """Boot keeps the system process alive, whatever happens to it or to its installation. Real processes."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Malformed, slow and silent clients affect only their own connections. Uses real processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

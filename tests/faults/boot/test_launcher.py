@@ -3,8 +3,6 @@
 The versions are small programs, and boot is the real one. Real versions: system/releases/test_platform_upgrade.py.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

@@ -1,7 +1,5 @@
 """Corruption of the broker's files affects only the clients whose records were damaged."""
 
-from __future__ import annotations
-
 import signal
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Losses in an external cluster are detected from offsets alone. The cluster is a broker without declared readers."""
 
-from __future__ import annotations
-
 import time
 import uuid
 

@@ -1,7 +1,5 @@
 """The broker reuses the memory of fetch responses; page faults would otherwise dominate its CPU time."""
 
-from __future__ import annotations
-
 import mmap
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Broker kills, pauses and power cuts under load from stock clients. The long run: BROKER_KILLS=2000."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The broker stays within its limits on open files and memory, without losing records."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -3,8 +3,6 @@
 Five kills by default, and a thousand in the nightly run (`CHANNEL_KILLS`).
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

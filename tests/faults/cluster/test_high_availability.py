@@ -1,7 +1,5 @@
 """The high-availability guide: three servers with hosted etcd and Kafka fail while an edge node produces records."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

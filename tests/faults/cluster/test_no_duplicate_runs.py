@@ -3,8 +3,6 @@
 The slow tests add partitions, full disks, clock skew, leader changes, PostgreSQL failovers and restores.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack
 

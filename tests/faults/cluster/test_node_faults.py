@@ -1,7 +1,5 @@
 """After any stops, restarts and deployments on three nodes, each instance runs exactly once."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """Boot crashes before it acknowledges a start, and the node then loses the lease, although the run has started."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

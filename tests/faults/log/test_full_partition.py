@@ -1,7 +1,5 @@
 """A topic that has filled the disk can be emptied, without the reserve."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

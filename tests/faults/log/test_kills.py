@@ -3,8 +3,6 @@
 The long run: LOG_KILLS=5000 pytest tests/faults/log/test_kills.py --timeout 0
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ A kill from outside hits the gap between two given lines once in thousands of tr
 program, and the collector kills itself.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

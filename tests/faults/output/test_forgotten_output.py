@@ -1,7 +1,5 @@
 """The output of units that are no longer configured can be removed, except while a run is writing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.host.output.output import Output

@@ -1,7 +1,5 @@
 """Output survives the death of its reader and a full disk, each line exactly once."""
 
-from __future__ import annotations
-
 import resource
 import subprocess
 from pathlib import Path

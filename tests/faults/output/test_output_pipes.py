@@ -1,7 +1,5 @@
 """Program output reaches the log complete and in order, even when a Headworks process is killed."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pwd

@@ -1,7 +1,5 @@
 """A power cut during a backup leaves the repository, the archive and the running stores usable."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Declared readers keep their position and records while years pass or the disk fills, and report what they miss."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The fake clocks of a test machine reach its programs, file times and sleeping threads, and nothing outside it."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

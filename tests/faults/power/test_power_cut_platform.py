@@ -3,8 +3,6 @@
 Each command gets its own cut, because any later sync could save its changes by accident.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

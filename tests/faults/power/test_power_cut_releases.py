@@ -1,7 +1,5 @@
 """An acknowledged release is complete after a power cut, and its repository accepts further pushes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

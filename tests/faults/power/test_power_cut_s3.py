@@ -1,7 +1,5 @@
 """The `s3` recipe keeps acknowledged uploads through a power cut, or reports that it may not have."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 The long run: REDO_CUTS=50 pytest tests/faults/power/test_redo_log.py --timeout 0
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

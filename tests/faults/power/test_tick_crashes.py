@@ -3,8 +3,6 @@
 The worker and the broker are real processes. Unlike in a platform, the rules share the worker of the other stages.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """A whole platform on a machine whose clock is stepped, or stale after a boot."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

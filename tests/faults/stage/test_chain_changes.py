@@ -1,7 +1,5 @@
 """Changing a chain of stages under load neither loses, duplicates nor reorders records."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

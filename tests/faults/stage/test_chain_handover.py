@@ -1,7 +1,5 @@
 """Handover between the stages of a chain, stepped through interleavings that real processes rarely hit."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A stage loses no rows when databases lose their last commits, are slow, or hide their writers."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Dead letters never stop a unit, and a replayed one reaches only the reader that dead-lettered it."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import uuid

@@ -7,8 +7,6 @@ Further tests cover state and lookups, and changes to the input, the queries, th
 The seed determines the records, queries, topology and faults, but not the scheduling of the processes.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

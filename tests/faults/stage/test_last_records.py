@@ -1,7 +1,5 @@
 """The last records of a node are found among those of others."""
 
-from __future__ import annotations
-
 import uuid
 
 from headworks.model.cluster.origin import NODE_HEADER

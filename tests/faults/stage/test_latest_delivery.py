@@ -1,7 +1,5 @@
 """`latest` in deliveries and recomputes, against a real broker."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -4,8 +4,6 @@ The example runs with free ports and shorter intervals. A copy of its stages, wi
 servers through relays that the test cuts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

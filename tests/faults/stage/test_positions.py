@@ -1,7 +1,5 @@
 """Positions identify their writer, source and target: real brokers and targets, with deliveries run step by step."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Recomputing beside live stages that the test steps by hand, with a real broker and real targets."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A redrive adds no rows to a query, a chart, a history or an archive."""
 
-from __future__ import annotations
-
 import json
 import time
 import uuid

@@ -1,7 +1,5 @@
 """Each kind of stage and target after a rejected release, stepped by hand against a real broker."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import sqlite3

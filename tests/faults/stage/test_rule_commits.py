@@ -1,7 +1,5 @@
 """The delivery of an alert rule, and the positions that it defers, against a real broker."""
 
-from __future__ import annotations
-
 import threading
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """A new rule begins with the records that have arrived recently, whatever their timestamps."""
 
-from __future__ import annotations
-
 import time
 import uuid
 

@@ -1,7 +1,5 @@
 """A stage enforces the schema of its target when the cluster does not."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.model.specs import TopicSchema, TopicSpec

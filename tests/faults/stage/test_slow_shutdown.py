@@ -1,7 +1,5 @@
 """`hw down` reports an archive that its stage could not write in time, and the next start writes it."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """A stage that is killed at any moment neither loses nor duplicates records, with any target."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import random

@@ -1,7 +1,5 @@
 """Steps a stage through topics that are incompatible, are recreated, or reject records."""
 
-from __future__ import annotations
-
 import os
 import uuid
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Exactly-once delivery, with a stage stepped through the moments that a random kill or pause rarely hits."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import threading

@@ -1,7 +1,5 @@
 """How long a stage waits: after a commit when the broker asks for it, and for records when they stop coming."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """No dead letter stops a stage, and a program that hangs or is stopped costs no good record."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """The changelog of a stateful stage, and lookups in topics, against a real broker."""
 
-from __future__ import annotations
-
 import json
 import random
 import sqlite3

@@ -1,7 +1,5 @@
 """Realistic tables and device records: no single record stops a stage, and none is altered."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """A table source delivers every row with its types or reports that it cannot, at linear cost."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The stages of a worker share one fetch and one commit, and no failure of one costs a record or delays another."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """Windows behind other stages on a real broker. The tests take each step and control the idle time."""
 
-from __future__ import annotations
-
 import json
 import random
 import sqlite3

@@ -1,7 +1,5 @@
 """Windows on a real broker while the stage's clock is wrong. The tests move the clock and take each step."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections.abc import Callable, Iterator

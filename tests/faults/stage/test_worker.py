@@ -1,7 +1,5 @@
 """Stages share a worker process, but keep their own runs."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The recorder example neither loses nor duplicates readings when its programs and the broker are killed."""
 
-from __future__ import annotations
-
 import os
 import random
 import sqlite3

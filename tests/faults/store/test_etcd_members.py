@@ -1,7 +1,5 @@
 """Checks client histories while etcd members are killed or suspended, and that mutant engines are still caught."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Iterator

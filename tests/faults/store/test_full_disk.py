@@ -1,7 +1,5 @@
 """On a full disk, writes fail definitively and nothing is lost. The store recovers when space is freed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import resource

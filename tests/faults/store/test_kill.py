@@ -1,7 +1,5 @@
 """Repeated SIGKILL of the store's process under load, on the same file."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

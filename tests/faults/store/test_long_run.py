@@ -1,7 +1,5 @@
 """The long run of benchmarks/store_faults.py detects and counts the errors of a mutant engine."""
 
-from __future__ import annotations
-
 import pytest
 
 from support import store_mutants as mutants

@@ -1,7 +1,5 @@
 """The cluster store on PostgreSQL while its server is killed, loses connections, or loses commits."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import signal

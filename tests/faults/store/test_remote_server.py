@@ -1,7 +1,5 @@
 """The process that hosts the store is killed or suspended while another process uses it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """A thousand subscribers on three nodes receive a thousand changes while the leading server fails."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import aclosing, suppress

@@ -1,7 +1,5 @@
 """The ZooKeeper store: manual reads and edits, logins, lost responses, restored snapshots and killed members."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import shutil

@@ -1,7 +1,5 @@
 """When individual requests to a Kafka cluster fail, the client waits or reports the error, and never guesses."""
 
-from __future__ import annotations
-
 import gc
 import os
 import threading

@@ -1,7 +1,5 @@
 """Journals whose writer is killed, and journals on a full disk."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The sockets of the system process outlive it, its file and boot. Real boot, no system process."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """When basic OS operations fail, `hw` prints the reason without a traceback and leaves nothing running."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 

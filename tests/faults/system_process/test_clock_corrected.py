@@ -1,7 +1,5 @@
 """A wrong clock is corrected while the platform runs. Only boot and the system process see the fake clock."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -3,8 +3,6 @@
 Only the clock of the system process is set, never that of the machine: see `support/shifted_clock.py`.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """With one corrupt byte in each file of a stopped home, the platform starts, runs its units and reports the loss."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 import subprocess

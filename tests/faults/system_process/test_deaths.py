@@ -1,7 +1,5 @@
 """SIGKILL of the system process between any two lines neither duplicates a start nor loses a request."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

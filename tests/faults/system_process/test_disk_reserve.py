@@ -1,7 +1,5 @@
 """A full disk is recoverable with `hw` alone, even while another program takes every byte that becomes free."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tarfile

@@ -1,7 +1,5 @@
 """A full disk beyond the reserve: nothing is done that cannot be recorded, and units keep running."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """A frozen process is reported and replaced, and repeated crashes are one condition. Time is simulated."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The supervisor of the platform's own processes, with a real boot process and a scripted child."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

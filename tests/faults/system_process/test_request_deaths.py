@@ -1,7 +1,5 @@
 """A request completes exactly once when the system process is killed at any of its steps."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.platform import running

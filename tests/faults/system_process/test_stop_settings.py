@@ -1,7 +1,5 @@
 """An applied `stop:` governs every stop, even by boot alone or after either process was replaced."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -4,8 +4,6 @@ The scenarios are a `good` release, a `bad` one that is rolled back automaticall
 These tests use real processes; tests/simulation covers thousands of other interleavings.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -4,8 +4,6 @@ Safety: each request gets one response, and no partition has two owners within a
 stop, all live members are in one generation and every partition is assigned.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The client's WebSocket framing against another implementation, with arbitrary splits of the byte stream."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from websockets.frames import Frame, Opcode

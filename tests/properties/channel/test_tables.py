@@ -1,7 +1,5 @@
 """After any operations on a shared data table, the ring's invariants hold and a new process reads the same table."""
 
-from __future__ import annotations
-
 import msgspec
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """YAML output matches PyYAML's byte for byte, at a fraction of the cost."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml

@@ -1,7 +1,5 @@
 """Properties: valid configurations round-trip, and no input crashes the parser."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Properties: a record that is valid under a schema is valid under every permitted successor."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

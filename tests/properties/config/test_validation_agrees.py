@@ -1,7 +1,5 @@
 """The system process (`system/requests/validate.py`) accepts whatever `hw validate` (`config/`) accepts."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from pathlib import Path

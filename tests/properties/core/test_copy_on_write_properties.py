@@ -1,7 +1,5 @@
 """Copy-on-write containers behave like plain ones, however their copies are modified."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Invariants of the core: decisions converge, duplicate events are harmless, and state survives a restart."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """The windows of data triggers do not depend on whether the task is idle or busy when records arrive."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Invariants of instance placement under arbitrary changes to nodes and units."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """After any sequence of deployments and rollbacks, a rollback undoes the last deployment."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Invariants of cluster apps under arbitrary changes to nodes, releases and the leader."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace

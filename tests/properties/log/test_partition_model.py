@@ -1,7 +1,5 @@
 """A partition against a plain list: producers, transactions, crashes, lost views and compaction in any order."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

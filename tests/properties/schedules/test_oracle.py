@@ -4,8 +4,6 @@ The two must agree under every policy, around clock transitions (± 36 h) and ov
 catch every mutant engine. cronsim is a second oracle for the expressions that it supports.
 """
 
-from __future__ import annotations
-
 import random
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Service windows against a minute-by-minute oracle: every opening, closing and restart."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime
 from itertools import takewhile
 

@@ -1,7 +1,5 @@
 """The embedded engine responds exactly like the reference engine to any sequence of requests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -4,8 +4,6 @@ One location is always authoritative, no acknowledged write is lost, and no lead
 engines are in memory, so many scenarios run at once. tests/system/cluster/ uses real servers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncGenerator

@@ -1,7 +1,5 @@
 """Detection of transactions that touch a key twice: the fast check against the naive definition."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Properties: the codec against every value, damage against every byte, the journal against a plain list."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

@@ -3,8 +3,6 @@
 The 0.1.0 preview (423e72b) has no stages. See `tests/support/differential/`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -7,8 +7,6 @@ seconds, such as `"-90"`. After changing a view:
     REWRITE_STORIES=1 pytest tests/stories/cli       and read the difference before you commit it
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """Each configuration error has a location, a source excerpt and a hint. The cases are the text files here."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Replays every story in this directory against the core."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Errors in imported files have a location, a source excerpt and a hint."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.importers import STORIES, Story, seen, stories

@@ -1,7 +1,5 @@
 """Generates large batches for windows and archives: runs of similar records, with irregular ones in between."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from random import Random

@@ -3,8 +3,6 @@
 Each names its row in docs/upgrading/. A new entry must correct a wrong result.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from ast import literal_eval

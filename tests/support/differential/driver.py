@@ -4,8 +4,6 @@ Reads a JSON list of jobs from stdin, and prints the outcome of each job's input
 an outcome a list of rows. It uses the real transforms and targets without a broker, and must work with every release.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import sys

@@ -4,8 +4,6 @@ A device of a list is dead and recovers. Then old rows are imported, a sample is
 Each step waits for its effect on every platform. The configuration uses only the features of 0.4.0.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections import defaultdict

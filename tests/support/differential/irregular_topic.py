@@ -9,8 +9,6 @@ The input is a series of episodes, each with new devices:
 Each batch is sent once the previous one is processed, so frames have all sizes. No result depends on timing.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from bisect import insort

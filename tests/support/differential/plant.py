@@ -4,8 +4,6 @@ All platforms have the same configuration and read the same servers at the same 
 every platform, so the results do not depend on timing. The configuration uses only the features of 0.3.0.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

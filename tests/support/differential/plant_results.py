@@ -4,8 +4,6 @@ Each result has a name, such as `alarms tripped slow`. Whatever differs between 
 paths, the number of polls, durations, and current times.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -4,8 +4,6 @@ A condition has a reference implementation in Python, so that a changed result c
 right. The references follow docs/pipelines/sql.md, and share no code with the product.
 """
 
-from __future__ import annotations
-
 import json
 import operator
 import re

@@ -1,7 +1,5 @@
 """The two archives of the orders. Both merge their days; `lake` keeps every row, and `recent` has a retention."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The operations on the off-site repository. The operator stores one recovery kit, and recovers with nothing else."""
 
-from __future__ import annotations
-
 import shutil
 from random import Random
 

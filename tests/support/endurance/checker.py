@@ -4,8 +4,6 @@ The evidence comes from the senders, the targets, third-party clients and the al
 its conditions, and these excuse a record only if they are about the reader that missed it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Set
 from dataclasses import dataclass

@@ -17,8 +17,6 @@ The app `field` runs on the edge node, with an alert rule.
 Every scheduled run appends its scheduled time to a file outside the disks.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Applies the plan of a seed, repairs the platform as its operator would, and gives the evidence to the checker."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Collection, Iterable

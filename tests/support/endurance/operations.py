@@ -4,8 +4,6 @@ A fault lasts until the driver repairs it, and must raise an alert. An action is
 during faults.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

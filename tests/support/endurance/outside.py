@@ -1,7 +1,5 @@
 """The world around the platform: the receiver of alerts, heartbeats and records, and the edge node's uplink."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

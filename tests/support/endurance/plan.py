@@ -1,7 +1,5 @@
 """The plan of a seed: rounds of overlapping faults with actions during them, each followed by a recovery."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from random import Random

@@ -1,7 +1,5 @@
 """The record of an endurance run: build/endurance/SEED/trace.txt, and after a failure the logs of both nodes."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Mapping

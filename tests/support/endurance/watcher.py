@@ -1,7 +1,5 @@
 """Follows the conditions that the server reports, to find those that last without an alert."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The sources of numbered records, and the routes on which the records must arrive (see `configuration.py`)."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The server and the edge node of an endurance run, the servers around them, and the true time."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

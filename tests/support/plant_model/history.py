@@ -4,8 +4,6 @@ The feed, the device table, the recorder of spans, the conversion to columns and
 replaces the connector, the topic and the files of the system process.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections import defaultdict

@@ -4,8 +4,6 @@ The feed, the device table, the rules, the conditions and the decisions on alert
 connector, the topic, and the processes and sockets between them. Rules get their records as in a tick.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections import Counter

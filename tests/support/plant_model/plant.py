@@ -13,8 +13,6 @@ timestamps. Each device has one signal, the numeric field `value`. To cover a ne
 downtime or an invalid spelling here, or add an outlet that compares a view with this plant.
 """
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_right
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Grants on several servers, and after a restore."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.client.grant import identify

@@ -1,7 +1,5 @@
 """Grants on one server: app scope, redaction, authorship, and revocation during a request."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """A flood of alarms on a real platform: listing, acknowledging, silencing, retiring, and the history."""
 
-from __future__ import annotations
-
 import csv
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Alert rules and per-key `absent` triggers on a real platform."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

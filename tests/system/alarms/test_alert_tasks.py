@@ -1,7 +1,5 @@
 """`hw alert` as the command of a task, on a real platform."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """A cluster sends each alert once, including those of its edge nodes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Failed devices on a running platform: one alert each, selected by label in rules, routes and silences."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """`alerts.to` and `alerts.heartbeat`, with real receivers."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import socket

@@ -1,7 +1,5 @@
 """Replacing and killing consumers under load loses or repeats no record. See also benchmarks/consumer_upgrades.py."""
 
-from __future__ import annotations
-
 from support.consumer_upgrades import VICTIMS, upgrade_consumers
 
 

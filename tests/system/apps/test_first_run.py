@@ -1,7 +1,5 @@
 """A release that is deployed outside service hours is tested, and rolled back, when its service first starts."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Routing, request logs, stateful services and automatic HTTPS, with real nginx and Pebble."""
 
-from __future__ import annotations
-
 import json
 import os
 import tarfile

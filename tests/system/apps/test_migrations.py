@@ -1,7 +1,5 @@
 """Migrations, rollback targets, pruning and rollback alerts through the command line, on one node and on two."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

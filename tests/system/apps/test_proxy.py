@@ -1,7 +1,5 @@
 """Services with `proxy:` lose no requests: real nginx, gunicorn and npm under load from keep-alive clients."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

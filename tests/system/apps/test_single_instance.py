@@ -1,7 +1,5 @@
 """Upgrades of a service with one instance: its runs never overlap, and `tcp` and `log` smoke tests decide."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Consumers of two releases share a topic during an upgrade, and each record goes to one that accepts its version."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import count
 from pathlib import Path

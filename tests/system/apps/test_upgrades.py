@@ -1,7 +1,5 @@
 """Upgrades of a deployed app on a real platform: waves, automatic rollback, and uninterrupted service."""
 
-from __future__ import annotations
-
 import socket
 import sqlite3
 import sys

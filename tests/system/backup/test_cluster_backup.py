@@ -1,7 +1,5 @@
 """One `backup:` block on a cluster: every server follows it, and the kit leads to a working cluster again."""
 
-from __future__ import annotations
-
 import json
 import shutil
 

@@ -1,7 +1,5 @@
 """Files that change between the instant of an off-site backup and the time when restic reads them."""
 
-from __future__ import annotations
-
 import json
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Off-site backups with an unreachable repository, damaged data, a second copy, and a new machine."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

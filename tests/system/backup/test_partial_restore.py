@@ -1,7 +1,5 @@
 """`hw restore --only` restores one item beside the current data. A failed dump leaves other databases running."""
 
-from __future__ import annotations
-
 import json
 import shutil
 

@@ -1,7 +1,5 @@
 """Disaster recovery: every store is restored to the same instant, from an off-site repository or an archive."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The repository decides whether a platform is protected: takeovers, keys, damage, and the kinds of stores."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

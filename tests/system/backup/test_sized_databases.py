@@ -1,7 +1,5 @@
 """`data:` on volumes: a database with a size limit, and a named volume with hooks."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

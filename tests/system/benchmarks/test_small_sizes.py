@@ -1,7 +1,5 @@
 """Runs the benchmarks at a small size, checking correctness and ignoring timings."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.small_benchmarks import ALONE, SMALL, run_small

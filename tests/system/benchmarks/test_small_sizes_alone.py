@@ -1,7 +1,5 @@
 """Runs the benchmarks that need an idle machine even at a small size."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.small_benchmarks import ALONE, SMALL, run_small

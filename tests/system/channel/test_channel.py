@@ -1,7 +1,5 @@
 """The units' channel over a real platform: from Python, from a shell with curl, and from a plain WebSocket."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

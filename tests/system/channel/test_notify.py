@@ -1,7 +1,5 @@
 """Each message of the systemd notify protocol, from the sending program to the output of `hw`."""
 
-from __future__ import annotations
-
 import json
 import sys
 

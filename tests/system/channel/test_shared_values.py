@@ -1,7 +1,5 @@
 """Applying, changing and removing `engines: {values: redis://…}` on a running platform."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Live values on the command line: get, set, ls, watch, also while the system process is replaced."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A platform under heavy writes stays below its `disk_limit`, and marked data survives."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """After a failure, `hw status` and `hw why NAME` show the cause on the first screen."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

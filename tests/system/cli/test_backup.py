@@ -1,7 +1,5 @@
 """A backup of a busy platform restores topics, groups, store, values and history to the same instant."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import time

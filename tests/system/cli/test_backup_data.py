@@ -1,7 +1,5 @@
 """Units with `data:` on a real platform: dumps, loads, vanished data and configuration files."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

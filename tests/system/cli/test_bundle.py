@@ -1,7 +1,5 @@
 """`hw bundle` collects diagnostics without secrets. A canary secret is planted wherever one could leak."""
 
-from __future__ import annotations
-
 import base64
 import stat
 import tarfile

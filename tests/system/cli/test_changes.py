@@ -1,7 +1,5 @@
 """A day of changes, reconstructed from the history."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """JSON fields, exit statuses and the environment of units stay compatible with an older version."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

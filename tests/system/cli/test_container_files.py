@@ -1,7 +1,5 @@
 """Data that a rootless container has given to a subordinate ID, with real podman in a private mount namespace."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

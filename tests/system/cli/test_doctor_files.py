@@ -1,7 +1,5 @@
 """`hw doctor` on the damaged home of a stopped platform. Each test is named after its check."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

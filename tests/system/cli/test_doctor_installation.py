@@ -1,7 +1,5 @@
 """Damage from an earlier power cut or an operating system upgrade is repaired, or reported by `hw doctor`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

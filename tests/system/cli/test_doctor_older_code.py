@@ -1,7 +1,5 @@
 """After an update of Headworks, the processes of the platform that run the old code are found and replaced."""
 
-from __future__ import annotations
-
 import os
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`hw doctor` on a running platform with real faults. Each test is named after its check."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

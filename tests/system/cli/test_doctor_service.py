@@ -1,7 +1,5 @@
 """A platform stays under its systemd service after `hw down` and `hw up`, and after a library update."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Commands that read stdin reject endless input instead of exhausting memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """`env_file:` end to end: changes take effect at the next start, and values are never displayed."""
 
-from __future__ import annotations
-
 from support.cli import site
 
 UNITS = """

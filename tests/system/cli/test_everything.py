@@ -1,7 +1,5 @@
 """`--all`, `--label`, and manual starts and stops affect only the selected units."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """`hw exec` behaves like the command itself, in the environment of a unit."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

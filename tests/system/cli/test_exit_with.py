@@ -1,7 +1,5 @@
 """`hw up --exit-with` stops the platform when one unit exits, and returns that unit's exit status."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 

@@ -1,7 +1,5 @@
 """`--json` also reports failures as JSON, so scripts need not parse messages."""
 
-from __future__ import annotations
-
 import json
 
 from support.cli import site

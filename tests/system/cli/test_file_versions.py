@@ -1,7 +1,5 @@
 """Raising the `version` of a running platform or app, and plans that cannot be applied."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

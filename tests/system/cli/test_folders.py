@@ -1,7 +1,5 @@
 """Commands in one directory never accidentally stop or replace a platform that runs from another."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Scripting the CLI: machine-readable ids and exit statuses, and commands that exit on a closed pipe."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`hw up` as the command of a container."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """What a CI job does with a repository: check it without secrets or a server, and sync the secrets."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

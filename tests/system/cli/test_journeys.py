@@ -1,7 +1,5 @@
 """End-to-end CLI workflows on a real platform: everyday use, and the guarantees for scripts."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

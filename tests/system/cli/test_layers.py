@@ -1,7 +1,5 @@
 """`-f` adds a layer to the directory's configuration, and never replaces it."""
 
-from __future__ import annotations
-
 from support.cli import SLEEPER, site
 
 EXTRA = "services: {second: {command: [sleep, '86400'], ready: spawned}}\n"

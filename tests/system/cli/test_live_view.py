@@ -1,7 +1,5 @@
 """`hw top` on a real terminal: operator actions and exit."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Every command works with many units, or running services: ten thousand in `./test --nightly` (MANY_UNITS)."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Each directory of `support/homes` is named after its commit. It holds a home as 
 commit's commands reported: output, requests, events, records in every compression, positions, entries, values, states.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

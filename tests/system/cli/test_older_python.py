@@ -1,7 +1,5 @@
 """A unit under Python 3.9, as RHEL 9 has it."""
 
-from __future__ import annotations
-
 from support import conda
 from support.cli import site
 from support.waiting import wait_for

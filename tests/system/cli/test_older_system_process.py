@@ -1,7 +1,5 @@
 """Today's `hw` with a system process of 423e72b, as between `git pull` and `hw upgrade --installed`."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sysconfig

@@ -1,7 +1,5 @@
 """An image that listens on port 80, chowns its `VOLUME` and switches users. The tests build on each other."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The Python of units: `python` has the packages of Headworks, `python3` and `pip` are those of the user."""
 
-from __future__ import annotations
-
 import os
 import sys
 import textwrap

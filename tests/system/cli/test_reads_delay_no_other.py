@@ -1,7 +1,5 @@
 """Reads delay no other client: neither a file that does not respond nor a log of gigabytes."""
 
-from __future__ import annotations
-
 import os
 import signal
 from itertools import pairwise

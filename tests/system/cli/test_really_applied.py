@@ -1,7 +1,5 @@
 """The running units match the file after any change or crash, and an invalid file changes nothing."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

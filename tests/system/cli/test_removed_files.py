@@ -1,7 +1,5 @@
 """Sockets, logs and the working directory are removed while the platform runs."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The messages for restarts that are due, fail, cannot succeed, or time out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

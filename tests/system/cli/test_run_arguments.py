@@ -1,7 +1,5 @@
 """The arguments of `hw run NAME -- ARGUMENTS` apply to one run, including its retries and reruns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

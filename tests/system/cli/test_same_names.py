@@ -1,7 +1,5 @@
 """Names resolve alike in commands, the API and the client, including those of runs and removed units."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

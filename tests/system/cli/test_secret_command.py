@@ -1,7 +1,5 @@
 """`hw secret` on one node, and secrets in builds."""
 
-from __future__ import annotations
-
 import termios
 
 from support.cli import site

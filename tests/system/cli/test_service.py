@@ -1,7 +1,5 @@
 """`hw install-service`: the unit file, and boot started from it by a stand-in for systemd."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

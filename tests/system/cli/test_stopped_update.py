@@ -1,7 +1,5 @@
 """An update halted by a broken change is reported with a hint, and no command waits for it to finish."""
 
-from __future__ import annotations
-
 from support.cli import site
 
 

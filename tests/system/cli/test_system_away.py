@@ -1,7 +1,5 @@
 """Commands wait while boot restarts the system process, and report the reason if it does not start."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """`hw up` and `hw top` as users see them: on a terminal."""
 
-from __future__ import annotations
-
 import re
 
 import pyte

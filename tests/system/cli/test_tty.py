@@ -1,7 +1,5 @@
 """`tty: true`: a program has a terminal, and is supervised like any other."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

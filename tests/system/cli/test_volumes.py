@@ -1,7 +1,5 @@
 """Volumes on a real platform. Online growth of file systems, LVM and reboots are covered in tests/vm."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

@@ -1,7 +1,5 @@
 """Commands that show and change units of all nodes: three real nodes, each in a home of its own, on the loopback."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

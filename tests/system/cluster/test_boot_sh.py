@@ -1,7 +1,5 @@
 """`sudo ./boot.sh` on machines with a disk, a network and a systemd of their own."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

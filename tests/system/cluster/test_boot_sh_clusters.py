@@ -1,7 +1,5 @@
 """Clusters of machines that boot.sh has set up: traffic through port 443, and the recovery of servers."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A release that reads no device stops at the canary, or is deployed with a warning in version 1."""
 
-from __future__ import annotations
-
 import os
 import signal
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """`proxy:` alone serves a name through the front nginx of every node, with one automatic certificate."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from pathlib import Path

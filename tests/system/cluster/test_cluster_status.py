@@ -1,7 +1,5 @@
 """Status, `hw why`, the console's problem list and alerts reflect the state that real nodes report."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A cluster of the released version 0.1.0 is updated node by node while its units keep running."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from contextlib import ExitStack

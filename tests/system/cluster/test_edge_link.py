@@ -1,7 +1,5 @@
 """The connectivity of an edge node. The tests share one cluster and run in order."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 from collections.abc import Iterator

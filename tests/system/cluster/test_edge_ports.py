@@ -1,7 +1,5 @@
 """A server's nginx lets an edge node reach only the declared services, and closes revoked connections."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack, suppress
 from pathlib import Path

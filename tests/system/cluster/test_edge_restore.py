@@ -1,7 +1,5 @@
 """An edge node may only write its target. It delivers again after a restore, and still cannot read."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Servers restrict an edge node to the resources of its units. The last tests change the shared cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """An `edge` node buffers readings locally and receives commands. Shared topics with passwords or an external store."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

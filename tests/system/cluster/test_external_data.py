@@ -1,7 +1,5 @@
 """With topics and values on external servers, which data survives the permanent loss of a machine."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

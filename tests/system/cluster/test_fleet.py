@@ -1,7 +1,5 @@
 """A server and two edge nodes: per-node settings, canaries, offline nodes and the fleet status."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An edge node without space for a release raises an alert, is skipped, and catches up later."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

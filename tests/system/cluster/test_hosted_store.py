@@ -1,7 +1,5 @@
 """A cluster that hosts its own etcd store in an app. The tests share the cluster and run in order."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import time

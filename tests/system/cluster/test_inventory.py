@@ -1,7 +1,5 @@
 """Inventory, capabilities and the download that cloud-init user data performs, on real nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

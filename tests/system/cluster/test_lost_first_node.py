@@ -1,7 +1,5 @@
 """Recovery from a lost first node, with the commands of the manual."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 

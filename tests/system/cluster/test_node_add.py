@@ -1,7 +1,5 @@
 """`hw node add` with a real ssh, and its server on the loopback."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from pathlib import Path

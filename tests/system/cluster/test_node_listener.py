@@ -1,7 +1,5 @@
 """The listener for other nodes: authentication, and isolation of bad clients. Uses one real node on the loopback."""
 
-from __future__ import annotations
-
 import json
 import os
 import resource

@@ -3,8 +3,6 @@
 The tests share two nodes, `first` and `edge`, and leave them as they were.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The tunnel's `sshd` permits one remote forwarding for one key, and its `ssh` accepts one host key."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import Iterator

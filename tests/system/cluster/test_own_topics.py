@@ -1,7 +1,5 @@
 """Node-local topics: records from before a join, buffering while offline, and a record trigger that changes nodes."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

@@ -1,7 +1,5 @@
 """Port 443 on isolated machines: forwarding to sshd on any port, and host names with only one reachable address."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

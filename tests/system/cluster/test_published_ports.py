@@ -1,7 +1,5 @@
 """Published ports on real nodes with real nginx: failed starts, restarts, and an unavailable cluster store."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Servers know which edge node sent a record, and their windows cope with a node that is late or removed."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Each node checks a release against its own secrets and signers, and reports why it rejects one."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`hw restart` of a service on several nodes restarts one node at a time."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

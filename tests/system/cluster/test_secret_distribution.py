@@ -1,7 +1,5 @@
 """Shared secrets reach exactly the nodes that need them, and local secrets stay untouched."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

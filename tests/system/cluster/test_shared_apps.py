@@ -3,8 +3,6 @@
 The tests share the two nodes and the app, and leave both running.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

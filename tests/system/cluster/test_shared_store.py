@@ -3,8 +3,6 @@
 The tests share two nodes, `first` and `edge`, and a server, and run in order.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 The tests share the nodes, and run in this order.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

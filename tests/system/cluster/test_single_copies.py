@@ -1,7 +1,5 @@
 """A service with one copy: the verdict names its clients, `hw node rm` guards it, and its loss is a fault."""
 
-from __future__ import annotations
-
 import json
 
 from support.edge_nodes import with_store

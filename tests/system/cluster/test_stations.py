@@ -1,7 +1,5 @@
 """One definition serves stations that differ, and an outage hides neither their alarms nor their devices."""
 
-from __future__ import annotations
-
 import time
 
 from headworks.client import Client

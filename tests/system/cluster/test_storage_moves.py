@@ -1,7 +1,5 @@
 """A unit leaves the node of its data only on request."""
 
-from __future__ import annotations
-
 import shutil
 
 from support.cli import Done, Site

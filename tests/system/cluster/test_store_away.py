@@ -1,7 +1,5 @@
 """Without the cluster store, a node keeps running its release, warns that it may be stale, and changes nothing."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

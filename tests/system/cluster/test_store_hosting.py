@@ -1,7 +1,5 @@
 """`hw store host` and `hw store recover` with real servers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Two nodes with an external store: inspection with the server's tools, failover, and restoring an old backup."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Commands on a node that has joined a cluster and has no configuration of its own."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.cli import site

@@ -7,8 +7,6 @@ Both meters have an open alarm: one is acknowledged and one silenced. `plcs` rea
 `expected.json` has the responses of 0.4.0. Nothing in the home expires: its limit for silences was raised to a century.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

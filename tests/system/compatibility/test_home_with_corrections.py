@@ -8,8 +8,6 @@ device list and is held, so its devices are known only from the snapshot.
 `expected.json` has the responses of 0.5.0. Nothing in the home expires: its limit for silences was raised to a century.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

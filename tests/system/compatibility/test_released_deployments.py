@@ -1,7 +1,5 @@
 """Apps with smoke tests keep running when 0.5.0 and this version share a home or a cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 See `tests/support/differential/`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import zip_longest

@@ -1,7 +1,5 @@
 """The station of 0.4.0 (c3be34bd) runs unchanged, with the results that its README promises."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

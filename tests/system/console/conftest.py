@@ -1,7 +1,5 @@
 """Consecutive modules in this directory share one browser, because it takes seconds to start."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

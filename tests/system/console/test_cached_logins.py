@@ -1,7 +1,5 @@
 """The console's cache of verified tokens: it ends with a revocation, and outlasts an outage of the platform."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Access control of the console, and its protection against cross-origin requests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Every page is accessible at three widths and in both themes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Actions in the console, and how they appear to other users."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

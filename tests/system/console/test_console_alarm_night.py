@@ -1,7 +1,5 @@
 """An engineer reconstructs a night on a plant of 40 devices on three lines, without a shell."""
 
-from __future__ import annotations
-
 import csv
 import json
 import math

@@ -3,8 +3,6 @@
 `BUTTONS` lists them all. The first test fails if the page's code has a button or verb that is missing there.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The change history in the browser."""
 
-from __future__ import annotations
-
 from playwright.sync_api import Browser, expect
 
 from headworks.client.changes import record_change

@@ -1,7 +1,5 @@
 """Charts of topics and live values, in a browser."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """`hw console` and its tokens on the command line, and `console:` in platform.yaml."""
 
-from __future__ import annotations
-
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 

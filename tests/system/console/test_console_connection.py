@@ -1,7 +1,5 @@
 """The console reports a lost connection, and a stalled browser affects no other."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 All tests share one platform and one browser. No response may hold a secret, and no request may leave the path.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

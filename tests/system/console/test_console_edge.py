@@ -1,7 +1,5 @@
 """The console treats an offline edge node as a normal state."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import Browser, expect
 

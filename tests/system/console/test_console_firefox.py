@@ -1,7 +1,5 @@
 """The console in Firefox: every page renders, updates live, and performs actions."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.browser import start_console

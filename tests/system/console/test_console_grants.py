@@ -1,7 +1,5 @@
 """The console for administrators, responders and the tokens of one app."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

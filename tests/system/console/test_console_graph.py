@@ -1,7 +1,5 @@
 """The graph page in a browser: units and the topics between them."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

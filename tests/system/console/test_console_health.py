@@ -1,7 +1,5 @@
 """The health page for the machine and the platform, in a browser."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """A unit's output appears within a second, even if it is only a few bytes."""
 
-from __future__ import annotations
-
 import statistics
 import time
 

@@ -1,7 +1,5 @@
 """The console shows the inventory of each node, and charts the usage of units."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

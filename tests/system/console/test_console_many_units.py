@@ -1,7 +1,5 @@
 """With many units, many tabs and large logs, a page fetches only what it shows, and tabs share requests."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """The console behind a real nginx, with the settings of the manual: docs/operations/console.md."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

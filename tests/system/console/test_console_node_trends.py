@@ -1,7 +1,5 @@
 """Two edge nodes have a device with the same key. The console of their server keeps them apart."""
 
-from __future__ import annotations
-
 import csv
 
 import pytest

@@ -1,7 +1,5 @@
 """The console of a platform with three real nodes, each in a home of its own, on the loopback."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

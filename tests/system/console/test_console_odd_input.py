@@ -1,7 +1,5 @@
 """The console with unusual output and names, browsers without storage, and dead connections."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

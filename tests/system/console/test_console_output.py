@@ -1,7 +1,5 @@
 """Searching and following a unit's output in the browser. The view stays still while the user reads."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The console's pages for a real platform, in a browser."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

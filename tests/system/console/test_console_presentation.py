@@ -1,7 +1,5 @@
 """Normal operation looks normal in the console: log colours and order, names, schedules and problem cards."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

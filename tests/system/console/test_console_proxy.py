@@ -1,7 +1,5 @@
 """The console behind a reverse proxy that adds a path prefix and authenticates users."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 

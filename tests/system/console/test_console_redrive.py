@@ -1,7 +1,5 @@
 """A redrive from the console discards dead letters only on request."""
 
-from __future__ import annotations
-
 from headworks.streams.client.connect import connect
 from headworks.streams.client.dead_letters import BEFORE_TOPIC
 from headworks.streams.log.record_batch import Record

@@ -1,7 +1,5 @@
 """Reports in the console: their URLs, their page and their panels."""
 
-from __future__ import annotations
-
 import base64
 import io
 import socket

@@ -1,7 +1,5 @@
 """The schedule page, in a browser."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The console shows provisioned services, and the address, commit and build logs of a pushed app."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """An operator runs a busy plant from a phone, without a shell."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

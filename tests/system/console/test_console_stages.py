@@ -1,7 +1,5 @@
 """The console shows stages and data triggers as readers of a topic, although they are not group members."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

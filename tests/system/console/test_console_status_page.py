@@ -1,7 +1,5 @@
 """The status page, which the pages listed in the configuration may embed in a frame."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

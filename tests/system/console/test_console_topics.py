@@ -1,7 +1,5 @@
 """The topic and record pages, in a browser."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The Trends page, in a browser."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The page for apps, releases and upgrades. Its buttons match the equivalent commands."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """The console's list of volumes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from playwright.sync_api import Browser, expect

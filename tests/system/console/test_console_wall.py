@@ -1,7 +1,5 @@
 """The wall display of a plant with 40 devices."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Alerts, the console, bundles and other nodes redact the same secrets, also after rotation and restarts."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from subprocess import PIPE

@@ -1,7 +1,5 @@
 """Runs the tests of the trends' pure JavaScript in Node.js."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

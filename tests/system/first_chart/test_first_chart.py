@@ -1,7 +1,5 @@
 """`hw init --from` against real servers, and `hw stage try` before the first `hw up`."""
 
-from __future__ import annotations
-
 import csv
 import json
 from collections.abc import Iterator

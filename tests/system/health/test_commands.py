@@ -1,7 +1,5 @@
 """`hw health` and `hw status --at` on the command line."""
 
-from __future__ import annotations
-
 import time
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """Every kind of condition, provoked on a real platform, against every view of the list."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

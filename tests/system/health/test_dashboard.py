@@ -1,7 +1,5 @@
 """A real Prometheus with the example's configuration has data for every panel of the Grafana dashboard."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

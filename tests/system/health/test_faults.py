@@ -1,7 +1,5 @@
 """Real faults appear in the right row of `GET /v1/health` before the next periodic survey."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Metrics are valid for Prometheus and accurate, and the rules and the dashboard use only existing ones."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A platform behind a real HTTP proxy, whose partners have a private CA."""
 
-from __future__ import annotations
-
 from support.cli import site
 from support.http_proxy import PASSWORD, behind_proxy, http_proxy
 from support.scripted_server import response, scripted

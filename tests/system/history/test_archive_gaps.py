@@ -1,7 +1,5 @@
 """A real platform loses no buffered import, reports a gap, and recomputes after a restore beside its newer archive."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """A platform fills its outages from the history of node-opcua, whose own list of values is the truth."""
 
-from __future__ import annotations
-
 import json
 import time
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The platform's own downtime is not measured: after a crash, after a restore, and behind an edge node."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """Queries and charts across a topic and its archive, while the archive is merged, expired and backed up."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

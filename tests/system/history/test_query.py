@@ -1,7 +1,5 @@
 """`hw query` over topics, a Parquet directory, and the S3 service of a real platform."""
 
-from __future__ import annotations
-
 import csv
 import io
 import time

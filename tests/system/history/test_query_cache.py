@@ -1,7 +1,5 @@
 """`hw query` reads only the records that it needs, and its cache never changes a result."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

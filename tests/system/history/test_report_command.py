@@ -1,7 +1,5 @@
 """A report reads the archive and the topic, and every outlet has the same cells."""
 
-from __future__ import annotations
-
 import csv
 import io
 import zipfile

@@ -1,7 +1,5 @@
 """Loaded and live signals as a viewer's download and in SQL, from files with decimals."""
 
-from __future__ import annotations
-
 import base64
 import json
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """While the console runs, `hw query` and `hw report` run in its resident process, with the same results."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

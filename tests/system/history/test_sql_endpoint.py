@@ -1,7 +1,5 @@
 """A viewer reads the history through PostgreSQL's protocol, until the token is revoked."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import psycopg

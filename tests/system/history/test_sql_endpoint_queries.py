@@ -1,7 +1,5 @@
 """The SQL endpoint's types, sessions, limits and faults, and the SQL that Grafana and Superset generate."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Imported configurations run on a real platform."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A single node on the code path of macOS, with the facilities of Linux hidden."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The gate and the shards together select every test that pytest can collect."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

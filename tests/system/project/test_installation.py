@@ -1,7 +1,5 @@
 """The commands in docs/installation.md install Headworks from the clone and remove it."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The tests neither see nor change the platforms of the person who runs them."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

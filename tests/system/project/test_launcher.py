@@ -3,8 +3,6 @@
 The launcher is real; the project that it installs is a small one that needs nothing from a package index.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

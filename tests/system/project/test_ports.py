@@ -1,7 +1,5 @@
 """Parallel tests never get the same port, whether for a program or for a home's broker."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The summary and the exit status of `make release-check` never hide a part that failed or did not run."""
 
-from __future__ import annotations
-
 import json
 import re
 from functools import partial

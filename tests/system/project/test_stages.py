@@ -1,7 +1,5 @@
 """scripts/stages.py reports every kind of failure. Each is provoked in a small copy of the project."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The preloaded fork that tests use to run `hw` behaves like a normal start of the program."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

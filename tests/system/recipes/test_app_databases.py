@@ -1,7 +1,5 @@
 """The database of an app on `use: postgresql`: import, export, clone, read-only bindings and declared settings."""
 
-from __future__ import annotations
-
 import gzip
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Change capture from `use: postgresql`."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Redis, Valkey and Mosquitto start on damaged files, keep them and report the loss."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

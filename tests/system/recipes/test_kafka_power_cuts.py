@@ -1,7 +1,5 @@
 """Hosted Kafka on three nodes loses no acknowledged record when all of them lose power."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

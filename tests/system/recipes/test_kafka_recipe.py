@@ -1,7 +1,5 @@
 """Hosted Kafka and `hw topic migrate`. The tests share the nodes and run in order; `e` is an edge node."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sqlite3

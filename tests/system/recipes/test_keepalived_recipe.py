@@ -1,7 +1,5 @@
 """`use: keepalived` and a Mosquitto on each server, with the real programs in separate network namespaces."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

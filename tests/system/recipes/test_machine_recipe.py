@@ -1,7 +1,5 @@
 """`use: machine` and `hw machine` with the real pyinfra, on files in a temporary directory."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

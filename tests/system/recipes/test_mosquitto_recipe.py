@@ -1,7 +1,5 @@
 """`use: mosquitto` with the real broker."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """`trigger: on-apply` and generated secrets, without any recipe."""
 
-from __future__ import annotations
-
 from support.cli import site
 from support.waiting import wait_for
 

@@ -1,7 +1,5 @@
 """Programs from conda packages, served by an offline directory or a mirror on loopback."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

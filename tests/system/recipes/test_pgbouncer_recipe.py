@@ -1,7 +1,5 @@
 """`use: postgresql` with `pgbouncer: true`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

@@ -1,7 +1,5 @@
 """`use: postgresql` and `bind:` with the real server."""
 
-from __future__ import annotations
-
 import shutil
 from typing import Any
 

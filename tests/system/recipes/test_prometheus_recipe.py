@@ -1,7 +1,5 @@
 """`use: prometheus` with the real server."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import urlencode

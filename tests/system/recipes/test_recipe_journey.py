@@ -1,7 +1,5 @@
 """A user's recipe, a binding and a secret, with a server that needs only Python."""
 
-from __future__ import annotations
-
 import sys
 from http.client import HTTPConnection
 from urllib.parse import urlsplit

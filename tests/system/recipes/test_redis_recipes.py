@@ -1,7 +1,5 @@
 """`use: redis` and `use: valkey` with the real servers."""
 
-from __future__ import annotations
-
 import pytest
 import redis
 from celery import Celery

@@ -1,7 +1,5 @@
 """A binding between two nodes with separate network namespaces, through real nginx to a real PostgreSQL."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

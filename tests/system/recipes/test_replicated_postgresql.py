@@ -1,7 +1,5 @@
 """PostgreSQL with `nodes:`, on three nodes with a hosted store."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Change capture from replicated PostgreSQL continues on a new primary."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

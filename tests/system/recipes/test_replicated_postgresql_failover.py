@@ -1,7 +1,5 @@
 """Replicated PostgreSQL is recovered from a standby, grows to three members, and then loses its primary."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """A user-written replicated recipe on four nodes. The tests share the cluster and run in order."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

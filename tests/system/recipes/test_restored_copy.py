@@ -1,7 +1,5 @@
 """A restored copy has the ports and passwords of its original, and must not use the original's servers."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`use: s3` with SeaweedFS and boto3."""
 
-from __future__ import annotations
-
 import io
 import os
 import socket

@@ -1,7 +1,5 @@
 """`hw service`: listing, upgrading and removing services without losing data."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

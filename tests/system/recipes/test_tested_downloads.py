@@ -1,7 +1,5 @@
 """micromamba installs the tested version of a server, from a package directory with empty packages."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """A user's recipe whose server reads its accounts at startup, used by name in `engines:`."""
 
-from __future__ import annotations
-
 import subprocess
 import tarfile
 

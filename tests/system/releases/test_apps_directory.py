@@ -1,7 +1,5 @@
 """A custom `apps_directory`, archives deployed from it, and a relocated home."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

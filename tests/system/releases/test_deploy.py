@@ -1,7 +1,5 @@
 """`hw deploy` end to end: from a directory or an archive to running units, and the state after a failure."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

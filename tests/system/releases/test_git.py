@@ -1,7 +1,5 @@
 """Deploying with real `git push`: a push that fails its tests is rejected, and the running release is the branch's."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

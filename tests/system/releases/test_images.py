@@ -1,7 +1,5 @@
 """Pulling and pinning images from a real registry. Running them needs cgroup v2: see tests/vm/test_containers.py."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

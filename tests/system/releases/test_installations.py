@@ -1,7 +1,5 @@
 """One source under several names, each with its own variables and secrets."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An app with `model`, `scripts`, `lib` and `processes`: archives, rollback, checksums, unit tests, a moved home."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """`hw self-update` installs the dependencies in the new version's lock. pip is real; the packages are tiny."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

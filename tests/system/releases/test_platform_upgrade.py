@@ -3,8 +3,6 @@
 It starts as version 423e72b, with the boot process of that version, which stays to the end.
 """
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import json

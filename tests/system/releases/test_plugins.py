@@ -1,7 +1,5 @@
 """Plugins end to end: installation with pip, use in a stage, and removal."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

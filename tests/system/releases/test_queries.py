@@ -1,7 +1,5 @@
 """Smoke tests that query a real SQLite database, PostgreSQL server and JVM."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import subprocess

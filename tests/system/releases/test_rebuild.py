@@ -1,7 +1,5 @@
 """A stale build is rebuilt or reported as the cause, and no rebuild or upgrade loses the files of an app."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The example `shop`: users are served while it is upgraded, and while a release that fails is rolled back."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import threading

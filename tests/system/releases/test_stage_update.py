@@ -1,7 +1,5 @@
 """Running platforms of 0.2.0 and 0.5.0 are updated to this version while numbered records flow through stages."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Commands over a real SSH connection, with an ordinary key and with grants."""
 
-from __future__ import annotations
-
 import os
 import signal
 import urllib.request

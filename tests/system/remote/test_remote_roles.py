@@ -1,7 +1,5 @@
 """Hints, roles and history entries as a remote user sees them."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.remote_team import remote_team

@@ -1,7 +1,5 @@
 """A chain of tasks that `hw down` interrupts continues with the next `hw up`."""
 
-from __future__ import annotations
-
 from support.cli import site
 from support.waiting import wait_for
 

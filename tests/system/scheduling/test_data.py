@@ -1,7 +1,5 @@
 """Records and files that start tasks, on a real platform whose system process is killed meanwhile."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

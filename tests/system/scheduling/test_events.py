@@ -1,7 +1,5 @@
 """Events of the platform that start tasks, on a real platform."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Files whose names differ from a trigger's pattern only in case."""
 
-from __future__ import annotations
-
 from support.cli import site
 from support.waiting import wait_for
 

@@ -1,7 +1,5 @@
 """Task deadlines that pass while the system process of a real platform is down."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 

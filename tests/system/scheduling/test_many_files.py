@@ -1,7 +1,5 @@
 """Detecting a new file among ten thousand that match the same pattern."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """kill -9 of the system process between the decision to start and the start, for each of the six overlap policies."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Task pools end to end, across a killed system process, a configuration change and a deployment."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -1,7 +1,5 @@
 """A rerun gets the inputs of the failed run: its files, records and scheduled time."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

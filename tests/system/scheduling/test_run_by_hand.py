@@ -1,7 +1,5 @@
 """`hw run` starts at once even if a retry is pending, and reports what it replaces or waits for."""
 
-from __future__ import annotations
-
 from support.cli import site
 
 UNITS = """

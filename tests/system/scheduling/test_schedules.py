@@ -1,7 +1,5 @@
 """Managing schedules from the command line, on a real platform."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

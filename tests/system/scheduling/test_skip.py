@@ -1,7 +1,5 @@
 """A task with `skip: true` lets its chain continue, and is reported everywhere as not having run."""
 
-from __future__ import annotations
-
 from support.cli import site
 from support.waiting import wait_for
 

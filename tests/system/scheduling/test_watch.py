@@ -1,7 +1,5 @@
 """A service reloads when its watched files change, including across a replacement of the system process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec.structs import replace

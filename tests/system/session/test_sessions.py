@@ -1,7 +1,5 @@
 """Sessions on real terminals, with timers and triggers that last as long as the terminal."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Devices that report only changes, through a crash of the whole platform and the edits of a rule."""
 
-from __future__ import annotations
-
 import signal
 from typing import Any
 

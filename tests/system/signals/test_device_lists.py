@@ -1,7 +1,5 @@
 """A device list on a platform: editing its file, missed input, the latest readings, and an app."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from typing import Any

@@ -1,7 +1,5 @@
 """MQTT and webhook stages in a running platform."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

@@ -1,7 +1,5 @@
 """The messages of eleven devices and services reach PostgreSQL and Parquet with the right values and types."""
 
-from __future__ import annotations
-
 import hmac
 import json
 import threading

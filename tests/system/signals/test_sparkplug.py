@@ -1,7 +1,5 @@
 """A platform reads an edge node of Eclipse Tahu through Mosquitto."""
 
-from __future__ import annotations
-
 import threading
 import time
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """An operator finds signals, saves a view and explains a stop. That survives a restore, and spreads in a cluster."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """One platform before and after `version: 2`: a rule on a ratio, and the day of a record."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """Offsets that stages leave behind when their chain changes do not count as lag."""
 
-from __future__ import annotations
-
 from support.cli import site
 from support.waiting import wait_for
 

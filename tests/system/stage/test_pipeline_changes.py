@@ -1,7 +1,5 @@
 """Changing a pipeline: comparing an edit, saving and running tests, and replaying windows."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, suppress

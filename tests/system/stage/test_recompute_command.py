@@ -1,7 +1,5 @@
 """`hw stage recompute` on a real platform: wrong `fields` are corrected from the raw payloads."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import time

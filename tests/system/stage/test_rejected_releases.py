@@ -1,7 +1,5 @@
 """Releases of a chain of stages fail their smoke test, and the table at its end still gets every reading once."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Losses and warnings of stages appear in `hw status`, and losses survive restarts."""
 
-from __future__ import annotations
-
 from headworks.streams.client.connect import connect
 from support.cli import site
 from support.stages import values

@@ -1,7 +1,5 @@
 """Positions of stages on running platforms: several devices, `hw stage replay`, a restore, and changes of a cluster."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

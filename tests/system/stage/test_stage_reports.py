@@ -1,7 +1,5 @@
 """The status and metrics of a running stage, and the output of `hw stage try`."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 import time

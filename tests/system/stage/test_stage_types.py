@@ -1,7 +1,5 @@
 """Types travel from a topic's schema or an Avro schema through SQL and topics to Parquet files."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import date

@@ -1,7 +1,5 @@
 """What `hw status`, `ps`, `graph` and `stage try` show of a cut uplink and of a bypassed stage."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

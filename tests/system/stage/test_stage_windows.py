@@ -1,7 +1,5 @@
 """A window behind other stages on a real platform."""
 
-from __future__ import annotations
-
 import json
 import random
 import sqlite3

@@ -1,7 +1,5 @@
 """Targets whose paths are known only when the stage starts."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, suppress
 

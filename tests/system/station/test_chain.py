@@ -1,7 +1,5 @@
 """The second example: a shell script, a Python service and a C program that communicate only through topics."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The OPC UA example collects readings, reports an outage, and lists the server's variables."""
 
-from __future__ import annotations
-
 import json
 import shutil
 

@@ -1,7 +1,5 @@
 """The introductory example starts, collects readings, and recovers when its parts are killed."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

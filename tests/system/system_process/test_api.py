@@ -1,7 +1,5 @@
 """The API from a client's side: responses, errors, malformed requests and unauthorised callers, on one platform."""
 
-from __future__ import annotations
-
 import json
 import os
 import pwd

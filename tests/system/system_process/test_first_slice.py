@@ -1,7 +1,5 @@
 """A basic end-to-end test: boot, the system process and two services, from startup to shutdown."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -1,7 +1,5 @@
 """An idle platform uses almost no resources, and still reacts to events."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The system process survives many files, instances and topics, and large requests."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Pages of topics and groups stay quick when there are very many groups."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

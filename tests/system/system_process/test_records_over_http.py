@@ -1,7 +1,5 @@
 """Records over HTTP, from a real broker: in pages, forwards and backwards, each record once."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path

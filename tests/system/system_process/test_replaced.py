@@ -1,7 +1,5 @@
 """Replacing the system process, as after an update, refuses no request and barely delays clients."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

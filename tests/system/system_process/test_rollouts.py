@@ -1,7 +1,5 @@
 """Services stay up while they are updated: on a real platform, with real kills."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

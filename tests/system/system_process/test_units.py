@@ -1,7 +1,5 @@
 """Units of every kind on a real platform: readiness checks, health checks, tasks, and failed starts."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

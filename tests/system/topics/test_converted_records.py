@@ -1,7 +1,5 @@
 """Running readers receive older records converted to the topic's current schema, without a restart."""
 
-from __future__ import annotations
-
 import json
 
 from headworks.unit.topics import Topics

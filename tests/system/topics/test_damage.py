@@ -1,7 +1,5 @@
 """Every command reports a topic that was corrupted while Headworks was down, and other topics keep working."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A topic's declaration takes effect as soon as it is applied, even for running readers."""
 
-from __future__ import annotations
-
 from headworks.home import Layout
 from headworks.unit.topics import Topics
 from support.cli import site

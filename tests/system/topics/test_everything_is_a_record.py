@@ -1,7 +1,5 @@
 """A stock Kafka client can read a platform's activity as topics."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """What another user of the machine can see of a platform: through the broker's port, and in the files of its home."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterable, Iterator

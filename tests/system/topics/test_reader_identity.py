@@ -1,7 +1,5 @@
 """A position that is missing is refused or reported, and other users cannot remove one."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Invalid export manifests and outdated Kafka clients are reported to the user."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The threads of a program, such as a web server, share the functions of `headworks.unit.topics`."""
 
-from __future__ import annotations
-
 from support.cli import site
 
 PROGRAM = """

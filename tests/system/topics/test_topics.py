@@ -1,7 +1,5 @@
 """Declared topics on a running platform: creation, changes and I/O with `hw topic`, while processes are killed."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

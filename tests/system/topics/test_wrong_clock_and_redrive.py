@@ -1,7 +1,5 @@
 """A device with a slow clock raises its alarm, but old records raise none. A redrive adds no rows to the history."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """`hw doctor` checks many units in one thread, and a hung check does not block the others."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Small pure parts of single commands."""
 
-from __future__ import annotations
-
 import base64
 import os
 from datetime import datetime

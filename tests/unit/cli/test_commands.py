@@ -1,7 +1,5 @@
 """The command table, and the pages generated from it."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 system/cli/test_compatible_answers.py compares command output and the environment of units.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.config.planning import plan

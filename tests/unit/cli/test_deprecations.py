@@ -1,7 +1,5 @@
 """Deprecated spellings behave like their replacements, and appear only in `hw validate` and the reference."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Ctrl-C while `hw` still imports its commands, as on a busy machine."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """When `hw up --exit-with` gives up, and its exit codes. With a platform: tests/system/cli/test_exit_with.py."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Signals that end `hw up` in the foreground."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -1,7 +1,5 @@
 """The tree of `hw graph`: each unit is written out once, however long the chains are."""
 
-from __future__ import annotations
-
 from headworks.cli.commands.graph import LEVELS_MAX, tree
 from headworks.cli.text import Display
 from headworks.client import Answer

@@ -1,7 +1,5 @@
 """The files that `hw init` writes and preserves."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

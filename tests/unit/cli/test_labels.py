@@ -1,7 +1,5 @@
 """Kubernetes-style label selectors with `-l`, and the units that `--all` starts."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Refused

@@ -1,7 +1,5 @@
 """The lines of standard input that `hw topic produce` writes as records."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

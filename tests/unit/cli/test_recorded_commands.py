@@ -1,7 +1,5 @@
 """No command or endpoint can change the platform without an entry in the change history."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`hw service exec` finds the recipe's files, as in 0.2.0, and those of the current directory, as in 0.3.0."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

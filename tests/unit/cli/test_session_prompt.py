@@ -1,7 +1,5 @@
 """Completion at the prompt of `hw session`."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.cli.session_prompt import fitting

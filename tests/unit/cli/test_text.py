@@ -1,7 +1,5 @@
 """Words, columns and colours."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """How commands select a platform."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Boot's status, translated into the API's format while the system process is down."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """After an update of the installation, new commands talk to the system process that still runs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from headworks.client import Answer, Client

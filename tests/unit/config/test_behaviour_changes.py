@@ -1,7 +1,5 @@
 """Each row of the table of changes selects an affected configuration, and not a similar unaffected one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Files of dates that a calendar names."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

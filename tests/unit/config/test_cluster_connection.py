@@ -1,7 +1,5 @@
 """The password of a Kafka cluster is read when a client connects, from a file that only its owner can read."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Every configuration key appears in the plan. A new key needs a change in plan_keys.yaml."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

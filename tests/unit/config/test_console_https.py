@@ -1,7 +1,5 @@
 """`console.https` expands into a service behind the built-in proxy."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.config import load

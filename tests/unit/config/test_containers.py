@@ -1,7 +1,5 @@
 """The configuration of units with `image:`, and the IDs that their containers use."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The corrections that error messages suggest are valid, and have the intended effect."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

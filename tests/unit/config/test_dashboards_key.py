@@ -1,7 +1,5 @@
 """`dashboards:`, and the thresholds that its charts take from alert rules."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

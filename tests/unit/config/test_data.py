@@ -1,7 +1,5 @@
 """`data:` in platform.yaml and in deployed apps, and the directories that it declares."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Validation and plans warn of losses that a running stage cannot detect."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.config import plan

@@ -3,8 +3,6 @@
 See "A configuration key" in docs/contributors/making-changes.md.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The defaults in the schema, the model and boot agree. They are duplicated because none may import another."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.model.specs import Logs, Probe, Ready, Restart, Stop, TopicSpec, UnitSpec, Watch

@@ -1,7 +1,5 @@
 """Loading a release's `app.yaml`: the resulting units, and validation errors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

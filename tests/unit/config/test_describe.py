@@ -1,7 +1,5 @@
 """Every key of the schema has a description, and appears in the example and the generated files."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The syntax of `.env` files, and the precedence of duplicate variables."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The `version` of a file reaches its stages, and a change of it restarts and reports only the affected ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

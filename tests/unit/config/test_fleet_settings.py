@@ -1,7 +1,5 @@
 """`node: {every: LABELS}` and `${label:NAME}`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

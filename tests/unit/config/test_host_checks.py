@@ -1,7 +1,5 @@
 """Validation that depends on the host, and how its errors propagate."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

@@ -1,7 +1,5 @@
 """Passwords that were written into a configuration are not printed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

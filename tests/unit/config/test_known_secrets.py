@@ -1,7 +1,5 @@
 """Which values count as secrets, how long they are remembered, and how they are redacted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The work of loading a configuration grows linearly with its size, in every dimension."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from datetime import date, timedelta

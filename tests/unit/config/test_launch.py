@@ -1,7 +1,5 @@
 """The environment of a run, including secrets and the variables that are resolved at start."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo

@@ -1,7 +1,5 @@
 """Class inheritance, file layers, and the origin of each effective value."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

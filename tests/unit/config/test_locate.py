@@ -1,7 +1,5 @@
 """Locating the platform that a file describes agrees with `load`, however the file was saved."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

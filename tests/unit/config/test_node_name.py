@@ -1,7 +1,5 @@
 """`${node}` expands to the name of the node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`outbound:`: its validation, its exceptions, and the variables that other programs get."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

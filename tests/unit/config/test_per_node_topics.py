@@ -1,7 +1,5 @@
 """In a `per_node` topic, the same key from two nodes is two devices."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

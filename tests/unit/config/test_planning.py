@@ -1,7 +1,5 @@
 """The plan of an apply: the action for each unit, and its reason."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

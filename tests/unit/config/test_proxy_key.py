@@ -1,7 +1,5 @@
 """Validation of `proxy:`, and the checks that it redirects to a run's private port."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

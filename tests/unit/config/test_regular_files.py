@@ -1,7 +1,5 @@
 """Files that a configuration names."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

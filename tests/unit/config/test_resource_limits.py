@@ -1,7 +1,5 @@
 """`limits:` holds cgroup limits and rlimits."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A task's retries last long enough to outlast an upstream outage of several minutes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

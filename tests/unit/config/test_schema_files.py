@@ -1,7 +1,5 @@
 """A topic schema that exceeds the limits of Python's JSON parser is an ordinary configuration error."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Schema evolution rules, and the validation of records."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Version records of secrets, and the rules for replacing a copy."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The input of `hw secret sync`."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.config.secret_input import parse_secrets

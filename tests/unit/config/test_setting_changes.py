@@ -1,7 +1,5 @@
 """The secrets, risks and renames of a plan."""
 
-from __future__ import annotations
-
 import json
 import random
 import sqlite3

@@ -1,7 +1,5 @@
 """An unknown key is a diagnostic in every kind of unit."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.config import load

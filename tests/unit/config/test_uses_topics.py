@@ -1,7 +1,5 @@
 """`uses_topics: false` detaches a unit from `engines.streams`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Parsing of durations, sizes, rates, signals, masks and CPUs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Built-in and user-defined `${…}` variables: constants resolve at load time, the rest when a run starts."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.config.reading.variables import CHAIN_MAX, Scope, VariableError, escape, expand, parse, secrets_in

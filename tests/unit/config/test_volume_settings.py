@@ -1,7 +1,5 @@
 """`volumes:` and `${volume:NAME}` in configuration files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

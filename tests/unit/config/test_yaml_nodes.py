@@ -1,7 +1,5 @@
 """The YAML reader: scalar types, node positions, and rejected input."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.config.reading.diagnostics import Report

@@ -1,7 +1,5 @@
 """Every connector package is complete, and a new one needs no change to any other module."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

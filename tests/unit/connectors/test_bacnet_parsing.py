@@ -1,7 +1,5 @@
 """BACnet addresses, lists and datagrams, without a device."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

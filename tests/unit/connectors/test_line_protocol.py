@@ -1,7 +1,5 @@
 """Records as InfluxDB line protocol. tests/connectors/http/test_influx.py has real servers."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.connector_api.registry import TARGETS, parse_address

@@ -1,7 +1,5 @@
 """The parsers of the MQTT and HTTP connectors, and the connector reference."""
 
-from __future__ import annotations
-
 import json
 import random
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The overview lists each cause once, whether or not it is an alert yet."""
 
-from __future__ import annotations
-
 from headworks.console.alert_list import AlertQuery, merge_entries
 
 

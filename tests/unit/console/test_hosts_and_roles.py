@@ -1,7 +1,5 @@
 """The hosts that the console accepts, and the roles of users behind a proxy."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Only operators can change anything. The platform is down, so a request that is let through fails differently."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Console assets: one script bundle with a content-dependent URL, and the clock transitions of a time zone."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from datetime import UTC, datetime

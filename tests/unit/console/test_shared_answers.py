@@ -1,7 +1,5 @@
 """Concurrent identical requests from tabs share a response, which is never older than the request."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

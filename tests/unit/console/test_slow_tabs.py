@@ -1,7 +1,5 @@
 """One stalled tab out of twenty has a bounded buffer, and the others receive every update."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

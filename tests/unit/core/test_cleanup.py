@@ -1,7 +1,5 @@
 """The order of cleanup as the platform nears its disk limit."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Early, late and duplicate events have no unintended effects."""
 
-from __future__ import annotations
-
 from headworks.core.fold import fold
 from headworks.core.turn import step
 from headworks.model import events as e

@@ -1,7 +1,5 @@
 """A request for all units costs the same per unit as a request for one, in any order of events."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.core.decide import pending_effects

@@ -1,7 +1,5 @@
 """The simulated pumping station behaves realistically, whenever it is started."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from itertools import pairwise

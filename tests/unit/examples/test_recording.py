@@ -1,7 +1,5 @@
 """Each reading is copied from the topics to the database exactly once, despite interruptions."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Backoff delays between attempts."""
 
-from __future__ import annotations
-
 from headworks.foundation.durations import backoff_s
 
 

@@ -1,7 +1,5 @@
 """Connectors and stores share their TLS options."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The reserve and the low-space threshold suit both tiny and large disks."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.foundation.disk_space import MIB, DiskSpace

@@ -1,7 +1,5 @@
 """File replacement is atomic, and leaves no temporary files."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Encoding of API responses."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """The web server of the system process and of the console."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Any

@@ -1,7 +1,5 @@
 """Heartbeats of the platform's own processes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

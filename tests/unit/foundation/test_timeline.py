@@ -1,7 +1,5 @@
 """The true age of timestamps across clock steps and boots."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Queries on an archive whose stage was edited or restored, or which has lost files."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """Merging and retention of Parquet directories keep every row that has not expired, exactly once."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """A stage that stops without writing its archive loses no record, and reports that the archive is behind."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

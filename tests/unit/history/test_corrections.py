@@ -1,7 +1,5 @@
 """Loads, corrections and undos change exactly the selected rows, for queries and for other tools."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

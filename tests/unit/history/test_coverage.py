@@ -1,7 +1,5 @@
 """Backfills, backlogs and lost records, with a real broker and live stages that the test steps by hand."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

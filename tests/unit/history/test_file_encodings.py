@@ -1,7 +1,5 @@
 """The encodings of merged files, and doubles that are stored as decimals."""
 
-from __future__ import annotations
-
 import math
 import random
 import struct

@@ -3,8 +3,6 @@
 The broker, the stages, merges, changes and recomputes are real. The model shares no code with them.
 """
 
-from __future__ import annotations
-
 import copy
 import itertools
 import json

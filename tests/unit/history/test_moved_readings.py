@@ -1,7 +1,5 @@
 """Readings that a correction renames or shifts stay as valid as they were, in trends and reports."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Shifts by weekday, time bands, prices and peak demand. The oracle reads the wall clock every five minutes."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """The increase of a counter is right or has a note, whatever is declared. `counter_delta` has the same cases."""
 
-from __future__ import annotations
-
 import random
 from itertools import accumulate
 

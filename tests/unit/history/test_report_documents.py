@@ -1,7 +1,5 @@
 """The summary of a report, in its workbook and its mail."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """The fast path for ordinary readings gives the same rows as the general one."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter, defaultdict
 from datetime import date

@@ -1,7 +1,5 @@
 """Formulas, comparisons and lookups in reports, from their configuration to their rows."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

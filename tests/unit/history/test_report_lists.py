@@ -1,7 +1,5 @@
 """Dates in a list keep the past of a report, and a plan names the finished periods that an undated edit changes."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """A load keeps outages and bad quality, and records the interval, so that a report without `hold` is right."""
 
-from __future__ import annotations
-
 import io
 import random
 from itertools import accumulate

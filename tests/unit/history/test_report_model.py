@@ -1,7 +1,5 @@
 """Every cell equals a naive reference, whatever the order of times, the files, the cache and the requested range."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """A measure whose fields arrive in separate readings is right, or says that it may not be."""
 
-from __future__ import annotations
-
 import random
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Reports give the right totals for the usual plants, or say why they may not."""
 
-from __future__ import annotations
-
 from itertools import pairwise, product
 
 import pytest

@@ -1,7 +1,5 @@
 """Reports separate and group the readings of edge nodes, and include a late node's backlog."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.connector_api.lists.device_lists import pack

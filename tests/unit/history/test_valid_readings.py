@@ -1,7 +1,5 @@
 """Reports count only valid readings, and keep the last state of a signal beyond retention."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC
 

@@ -1,7 +1,5 @@
 """Root acts as the user of a platform."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

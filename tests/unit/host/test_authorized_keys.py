@@ -1,7 +1,5 @@
 """Public keys, and the lines of grants in authorized_keys."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Boot clients: parsing responses, and handling a disconnect in the middle of one."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """Pattern matching agrees with Python's `glob`, except on symlink cycles."""
 
-from __future__ import annotations
-
 from glob import glob
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reading machine health: cgroup limits, unresponsive file systems, and mounts with unusual names."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """An update of any module that the broker may load replaces an older broker."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

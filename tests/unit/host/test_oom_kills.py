@@ -1,7 +1,5 @@
 """Detecting OOM kills in the kernel log."""
 
-from __future__ import annotations
-
 from headworks.host.oom_kills import includes, oom_kills_in, with_oom
 
 LOG = b"""<6>[ 2171.602029] [  pid  ]   uid  tgid total_vm      rss name

@@ -1,7 +1,5 @@
 """Homes of older versions were open to the group of the platform's user."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Identifying the listener on a port: the run, one of its children, or another process, which is reported."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

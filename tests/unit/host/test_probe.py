@@ -1,7 +1,5 @@
 """The descriptions of probe results that `hw why` prints."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Detecting the exit of another process, with and without kernel support."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A process is identified by more than its pid, whatever characters its name contains."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The usage of one run is found without reading the files of all processes."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import ExitStack
 

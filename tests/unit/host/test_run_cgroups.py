@@ -1,7 +1,5 @@
 """Cgroup placement and reporting, on ordinary files. tests/vm/test_limits.py covers enforcement by the kernel."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

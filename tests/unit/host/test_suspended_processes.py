@@ -1,7 +1,5 @@
 """The scan for suspended processes, with real ones."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

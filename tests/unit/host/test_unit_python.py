@@ -1,7 +1,5 @@
 """Importing `headworks` from a Python of any version in which it is not installed."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

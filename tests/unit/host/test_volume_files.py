@@ -1,7 +1,5 @@
 """Directory volumes, expiry and the validation of allocation requests. None of this needs root."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

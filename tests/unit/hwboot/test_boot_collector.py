@@ -1,7 +1,5 @@
 """The collector's loop, in-process and without signals: when it moves output, and how long it sleeps."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

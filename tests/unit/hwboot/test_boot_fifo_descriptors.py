@@ -1,7 +1,5 @@
 """Boot holds any number of FIFOs, whatever the limit of its open files."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

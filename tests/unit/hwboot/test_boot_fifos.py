@@ -1,7 +1,5 @@
 """The FIFOs of one run are copied to files in order, even after a crash between two steps."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

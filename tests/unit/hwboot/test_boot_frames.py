@@ -1,7 +1,5 @@
 """Boot's wire format: frames, specs and notes, without a socket."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The libc calls that boot makes directly, because some Python builds lack them."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

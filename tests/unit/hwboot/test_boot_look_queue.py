@@ -1,7 +1,5 @@
 """Boot's queue of output polls: steady writers take turns, at a limited rate and with a bounded delay."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

@@ -1,7 +1,5 @@
 """Boot's messages to the collector when a run ends."""
 
-from __future__ import annotations
-
 import os
 import socket
 from pathlib import Path

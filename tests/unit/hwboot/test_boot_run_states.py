@@ -1,7 +1,5 @@
 """The state table for stopping a run, and the shutdown order."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """The thread that starts all programs: a start costs the same, however many descriptors boot has."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

@@ -1,7 +1,5 @@
 """Each process of a run gets one stop signal, and not while an already signalled process still needs it."""
 
-from __future__ import annotations
-
 from typing import cast
 
 from hwboot import stop_targets

@@ -1,7 +1,5 @@
 """Reconstructs the order of a program's two streams from the marks and packets that Linux reports."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

@@ -1,7 +1,5 @@
 """Data that an older version cannot read has a higher format number, and is not written until that is allowed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The meaning of store keys."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.model.keys import (

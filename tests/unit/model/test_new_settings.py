@@ -1,7 +1,5 @@
 """A declaration alone gives a new setting its digests, plan and home format. Subclasses stand for a later version."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """Digests and home formats equal those that released versions computed, so that an update restarts no unit."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

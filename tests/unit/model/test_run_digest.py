@@ -1,7 +1,5 @@
 """The digest of a run's settings stays stable when later versions add unit fields."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.config import plan

@@ -1,7 +1,5 @@
 """Names in the store and the journals survive renames in the code, because older homes contain them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

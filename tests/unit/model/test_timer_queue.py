@@ -1,7 +1,5 @@
 """The queue of names that are due later."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 from headworks.model.copy_on_write import TimerQueue

@@ -1,7 +1,5 @@
 """Waiting for files works in a process that has more than 1,024 of them open."""
 
-from __future__ import annotations
-
 import math
 import os
 import resource

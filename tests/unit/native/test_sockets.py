@@ -1,7 +1,5 @@
 """Unix sockets, also below a path that is longer than a socket's address."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Requests between nodes, with mutual certificate authentication."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import threading

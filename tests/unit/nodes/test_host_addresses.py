@@ -1,7 +1,5 @@
 """For a host name with several addresses, the reachable one is used and remembered."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

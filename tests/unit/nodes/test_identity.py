@@ -1,7 +1,5 @@
 """The identity of a home as a node of its cluster."""
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

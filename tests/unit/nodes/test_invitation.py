@@ -1,7 +1,5 @@
 """Join tokens."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Refused

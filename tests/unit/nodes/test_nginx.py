@@ -1,7 +1,5 @@
 """A real nginx with a node's configuration routes each connection to its destination, unchanged."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import time

@@ -1,7 +1,5 @@
 """Failover of published ports with real nginx: new connections avoid a dead node, and established ones are closed."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

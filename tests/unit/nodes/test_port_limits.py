@@ -1,7 +1,5 @@
 """The limits of port 443, with both nginx instances of a node: which clients are refused, and which are served."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Published ports route a browser's request to a service on another node, and only nodes may connect directly."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import socket

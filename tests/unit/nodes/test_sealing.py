@@ -1,7 +1,5 @@
 """Only the recipient can open a sealed value, and only under its label."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Corrupt

@@ -1,7 +1,5 @@
 """The topic link between a client on `edge` and the broker on `first`, with the test acting as the broker."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """The URLs of `alerts:`."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

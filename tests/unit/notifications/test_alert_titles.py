@@ -1,7 +1,5 @@
 """Alert titles replace the prefix of an event's text, in the wording of both 0.1.0 and later versions."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.notifications.message import title_of

@@ -1,7 +1,5 @@
 """Extras are installed into environments that Headworks owns, and an update cannot lose one."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

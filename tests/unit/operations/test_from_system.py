@@ -1,7 +1,5 @@
 """Detection by `hw import --from-system`, on a fake machine with test programs and directories."""
 
-from __future__ import annotations
-
 import os
 import pwd
 from pathlib import Path

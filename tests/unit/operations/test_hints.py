@@ -1,7 +1,5 @@
 """Hints about missing directories, clock skew, and limits that block file writes."""
 
-from __future__ import annotations
-
 import re
 import resource
 import subprocess

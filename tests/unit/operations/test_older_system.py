@@ -1,7 +1,5 @@
 """The warning that the system process runs older code needs evidence."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

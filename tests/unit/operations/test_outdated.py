@@ -1,7 +1,5 @@
 """Services that run with an outdated file or secret are reported."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

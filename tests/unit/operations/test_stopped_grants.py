@@ -1,7 +1,5 @@
 """Grants of a stopped platform."""
 
-from __future__ import annotations
-
 import fcntl
 from pathlib import Path
 

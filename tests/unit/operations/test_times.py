@@ -1,7 +1,5 @@
 """Parsing of time ranges and future times on the command line."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import pytest

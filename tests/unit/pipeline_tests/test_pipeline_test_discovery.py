@@ -1,7 +1,5 @@
 """`hw test` runs every test file of a configuration."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

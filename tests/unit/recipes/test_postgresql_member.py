@@ -1,7 +1,5 @@
 """The checks that a member of replicated PostgreSQL makes before it starts Patroni."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The documentation of shipped recipes and dependencies is complete, and outdated servers are not used."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

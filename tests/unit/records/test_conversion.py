@@ -1,7 +1,5 @@
 """Records of older versions of a schema, as readers get them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A reading stays invalid through `fields` and SQL, for every reader."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC
 

@@ -1,7 +1,5 @@
 """Windows, archives and rules have the same results whether they read records by column or one by one."""
 
-from __future__ import annotations
-
 import sys
 import weakref
 from collections.abc import Callable

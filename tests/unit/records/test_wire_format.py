@@ -1,7 +1,5 @@
 """Records that begin with the id of their schema, as Kafka's serializer for JSON Schema writes them."""
 
-from __future__ import annotations
-
 from headworks.model.records.record_schema import record_schema
 from headworks.records.record_fields import RecordFields
 from headworks.records.sql.record_query import RecordQuery

@@ -1,7 +1,5 @@
 """Calendars, roll rules, blackouts and windows against the dated cases of support/time_cases.py."""
 
-from __future__ import annotations
-
 from datetime import date
 from itertools import islice
 

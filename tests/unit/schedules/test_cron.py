@@ -1,7 +1,5 @@
 """Cron grammar and fire times, case by case. tests/properties/schedules/test_oracle.py has the broad sweep."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from itertools import islice
 from math import inf

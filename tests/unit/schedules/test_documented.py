@@ -1,7 +1,5 @@
 """The table of expressions in docs/programs/schedules.md matches the engine."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which changes of an Avro schema hide old records from new readers, compared with Apache's own checker."""
 
-from __future__ import annotations
-
 import copy
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """The state that a registry loads from its topic, and JSON Schemas with references."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

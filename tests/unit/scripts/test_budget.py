@@ -1,7 +1,5 @@
 """The selection of the gate, its budget and the shards, in a small project."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The test selection and the verdict of `make mutate`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The tests that a change selects, in a small project."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """One command in a process of its own."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

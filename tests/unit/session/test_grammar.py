@@ -1,7 +1,5 @@
 """Parsing of session input."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -1,7 +1,5 @@
 """When the timers and triggers of a session are due."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Timers and triggers fire once each, even after a crash between making a request and recording it."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

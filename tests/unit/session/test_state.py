@@ -1,7 +1,5 @@
 """Session state and its persistence. A crash is simulated by not closing the session."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

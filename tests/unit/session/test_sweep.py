@@ -1,7 +1,5 @@
 """Old sessions make room for new ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

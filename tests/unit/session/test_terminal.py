@@ -1,7 +1,5 @@
 """The connection between a terminal and its session, against a fake platform."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Whether a source still delivers after a deployment, from a stage's feed to the result, in simulated time."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The search for signals, and the limits that it reports."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """Recording collection spans, copying them to a server, and following them to derived topics."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Where labels come from, and how rules, routes and silences select by them."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from pathlib import Path

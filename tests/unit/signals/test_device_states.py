@@ -1,7 +1,5 @@
 """The state and the conditions of devices, from a stage's feed to the table, in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

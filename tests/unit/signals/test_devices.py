@@ -1,7 +1,5 @@
 """The latest readings by device, from a stage's feed to the table of the system process."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from random import Random

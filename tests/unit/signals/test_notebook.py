@@ -1,7 +1,5 @@
 """Saved views and notes: their copies converge, their growth is bounded, and they appear on the right trends."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import permutations
 from pathlib import Path

@@ -1,7 +1,5 @@
 """For how long a reading is valid, given the spans of its sources. Times are in minutes."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.model.signals.spans import Enrolment

@@ -1,7 +1,5 @@
 """When a live source commits, in simulated time, with a sender that limits its unacknowledged messages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from math import inf
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The secrets, files and connection settings of a stage are checked like those of other units."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The account of missed input, and the detection of a saturated MQTT session, in simulated time."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

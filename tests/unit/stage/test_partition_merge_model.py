@@ -1,7 +1,5 @@
 """Seeded histories of writes, added partitions, partial fetches and restarts, against the order of each key."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

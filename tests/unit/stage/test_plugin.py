@@ -1,7 +1,5 @@
 """What a plugin may return and raise. With pip and a real stage: tests/system/releases/test_plugins.py."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

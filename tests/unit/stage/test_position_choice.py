@@ -1,7 +1,5 @@
 """Which slot a stage with a table source continues, as homes are copied and stages move between nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The reported progress of a stage, and its connections in the graph."""
 
-from __future__ import annotations
-
 from headworks.cli.commands.graph import edges, tree
 from headworks.cli.text import Display
 from headworks.model.specs import UnitSpec

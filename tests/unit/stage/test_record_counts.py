@@ -1,7 +1,5 @@
 """The outcomes that transforms report, and warnings about queries that match nothing."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Plans, warnings and errors name the keys that a stage has in the file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The conditions for a stage to become ready."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from pathlib import Path

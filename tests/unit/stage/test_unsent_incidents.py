@@ -1,7 +1,5 @@
 """An incident reaches the next system process through the log if its stage exits during an outage."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

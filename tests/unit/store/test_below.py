@@ -1,7 +1,5 @@
 """A view of part of a store can neither read nor write outside that part."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

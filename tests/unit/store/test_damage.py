@@ -1,7 +1,5 @@
 """Corruption in the embedded store's file is detected, and loses at most the affected value."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Propagation of store errors through the API to a command."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Error, from_dict

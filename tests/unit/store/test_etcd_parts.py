@@ -1,7 +1,5 @@
 """The etcd engine without a server: address parsing and version warnings."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The feed between an engine and its watchers, where engines differ: a history may be replaced by another."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.store import Batch, Entry, Event, Token

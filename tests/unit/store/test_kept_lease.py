@@ -1,7 +1,5 @@
 """Lease renewal during a store outage, in simulated time. contracts/store/test_leases.py uses real stores."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """How a node treats an existing store, and moves that copy nothing. tests/properties/store/ covers other moves."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

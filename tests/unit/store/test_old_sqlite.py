@@ -3,8 +3,6 @@
 With that library itself: `LD_PRELOAD=…/libsqlite3.so.0 pytest tests/unit/store tests/contracts/store`.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A remote store whose connection is lost or slow, or whose peer speaks another protocol version."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import shutil

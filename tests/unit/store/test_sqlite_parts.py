@@ -1,7 +1,5 @@
 """The parts of the embedded engine that need no disk."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Parsing of ZooKeeper addresses. Errors never reveal a password."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

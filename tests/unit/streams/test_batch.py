@@ -1,7 +1,5 @@
 """The batch codec round-trips records and detects corruption."""
 
-from __future__ import annotations
-
 import gzip
 import struct
 from random import Random

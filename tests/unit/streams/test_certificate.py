@@ -1,7 +1,5 @@
 """`hw validate` and the broker detect certificates that clients would reject."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """The parts of the Kafka client that need no broker."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

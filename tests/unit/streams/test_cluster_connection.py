@@ -1,7 +1,5 @@
 """How a connection to a Kafka cluster becomes the settings of a client, and reaches units."""
 
-from __future__ import annotations
-
 import confluent_kafka
 import msgspec
 import pytest

@@ -1,7 +1,5 @@
 """The diagnostics of the Kafka cluster client when no node is reachable."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """Declared topics in managed clusters, which restrict settings that Headworks chooses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, cast
 

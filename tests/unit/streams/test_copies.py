@@ -1,7 +1,5 @@
 """Topic replication: the default for new topics, its reporting, and the reassignment plan."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Unavailable

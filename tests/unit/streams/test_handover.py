@@ -1,7 +1,5 @@
 """A reader gets from shared memory exactly the records that it would have unpacked, or nothing."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -1,7 +1,5 @@
 """The parts of hosted Kafka's life cycle that need no Kafka server."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The journal: one writer, many readers, segment rotation and corruption detection."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The journal writer never blocks its callers on the disk, and neither loses nor duplicates records."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

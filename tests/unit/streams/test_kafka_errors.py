@@ -1,7 +1,5 @@
 """The messages for Kafka cluster errors, and which errors are retried."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import KafkaError
 

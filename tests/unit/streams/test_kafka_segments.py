@@ -1,7 +1,5 @@
 """Exported segments keep the offset range and all committed records of logs with random gaps."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Corruption in a journal loses only the affected records."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from pathlib import Path

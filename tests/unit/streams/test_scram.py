@@ -1,7 +1,5 @@
 """SCRAM as RFC 5802 describes it, with the example of RFC 7677, and the account behind quotas."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from base64 import b64decode, b64encode

@@ -1,7 +1,5 @@
 """Queues, per-run memory, store history, process logs and packages have bounds."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The change history of a platform: its bounds, its failures, and what each grant may read."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The controller responds to a request only after it is recorded in the history."""
 
-from __future__ import annotations
-
 import asyncio
 
 from headworks.core.turn import Turn, step

@@ -1,7 +1,5 @@
 """Messages about a Kafka cluster that was unavailable and has recovered."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

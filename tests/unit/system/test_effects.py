@@ -1,7 +1,5 @@
 """The loop's decisions are carried out, whatever happens to the connection to boot."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Arbitrary external text can be stored, and file names round-trip unchanged."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections import deque

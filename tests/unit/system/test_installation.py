@@ -1,7 +1,5 @@
 """Which `python` of the installation the units of other users can run."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

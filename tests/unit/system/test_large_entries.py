@@ -1,7 +1,5 @@
 """State that grows with the number of objects is stored and read back in full, whatever its size."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import sys

@@ -1,7 +1,5 @@
 """The listening sockets of units while boot is replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """The first configuration of a new home may arrive while its system process is already starting."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """The decisions of the supervisor of the platform's own processes. With a real boot: `test_own_processes.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The imports of a system process before it starts units, or asks its predecessor to exit."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

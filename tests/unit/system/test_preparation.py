@@ -1,7 +1,5 @@
 """A start that blocks on unresponsive files does not delay other starts."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

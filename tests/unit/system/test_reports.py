@@ -1,7 +1,5 @@
 """Boot's reports are translated into events for the loop."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """No run is stopped for a restart that is certain to fail."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

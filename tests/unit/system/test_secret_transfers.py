@@ -1,7 +1,5 @@
 """A node stores a shared secret that another node sends only if that loses no value."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

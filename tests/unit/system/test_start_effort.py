@@ -1,7 +1,5 @@
 """A start is prepared with little work: ten thousand may come at once."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The state store and the history: each turn is committed atomically and published once, despite crashes."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

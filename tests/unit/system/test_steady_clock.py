@@ -1,7 +1,5 @@
 """The initial value of the steady clock, whatever the wall clock shows."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

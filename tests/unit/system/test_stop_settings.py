@@ -1,7 +1,5 @@
 """Boot receives changed stop settings for live runs."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

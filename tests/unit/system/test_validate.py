@@ -1,7 +1,5 @@
 """Configurations that would crash the loop are rejected. Once stored, they would crash every successor too."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """A release that cannot be rolled out is refused before anything changes, with the reason."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """A Headworks version on trial writes nothing that its predecessor cannot read. Also covers version retention."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import AsyncExitStack, closing
 from pathlib import Path

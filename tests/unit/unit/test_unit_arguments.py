@@ -1,7 +1,5 @@
 """Invalid arguments are reported at the call site, even in a program that runs without a platform."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The synchronous and asyncio unit APIs offer the same functions."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 

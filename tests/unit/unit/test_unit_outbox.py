@@ -1,7 +1,5 @@
 """A unit's outbox while the platform is unavailable: it is bounded, keeps the newest state, and reports losses."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

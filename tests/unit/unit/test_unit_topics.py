@@ -1,7 +1,5 @@
 """`headworks.unit.topics` when no records arrive, and when the broker is unavailable."""
 
-from __future__ import annotations
-
 import logging
 from itertools import islice
 from pathlib import Path

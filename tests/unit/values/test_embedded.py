@@ -1,7 +1,5 @@
 """Behaviour specific to the embedded values engine: persistence and limits."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

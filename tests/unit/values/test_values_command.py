@@ -1,7 +1,5 @@
 """The input and output formats of `hw values`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Our codecs produce the same bytes as another implementation, for every advertised message and version."""
 
-from __future__ import annotations
-
 from uuid import uuid4
 
 import pytest

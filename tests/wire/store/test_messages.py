@@ -1,7 +1,5 @@
 """The store protocol between nodes of different versions. Names and order are fixed; objects may gain fields."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

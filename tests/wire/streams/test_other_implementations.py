@@ -1,7 +1,5 @@
 """Our record batches against kafka-python's, byte by byte, and bytes that must never change."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

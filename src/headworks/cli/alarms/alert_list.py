@@ -1,7 +1,5 @@
 """Formats alerts, their history and silences for `hw alert`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Formats one episode for `hw alert show` and `hw alert note`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from headworks.cli.text import Display

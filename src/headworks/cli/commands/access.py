@@ -1,7 +1,5 @@
 """`hw access`: grants, lists and revokes access to the platform."""
 
-from __future__ import annotations
-
 import time
 from typing import BinaryIO
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """`hw alert`: lists, acknowledges and silences alerts, tests `alerts.to`, and sends the events that trigger a task."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any, TypeVar

@@ -6,8 +6,6 @@ and data of running programs.
 Read next: `operations/releases/preparation.py`, `cli/topics/pipeline_tests.py`.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

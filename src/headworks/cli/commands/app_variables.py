@@ -1,7 +1,5 @@
 """`hw app set`: shows and changes the variables of one installation of an app."""
 
-from __future__ import annotations
-
 import click
 import msgspec
 

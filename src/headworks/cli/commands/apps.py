@@ -6,8 +6,6 @@ to finish. Exit status 6 means that the new release failed and was rolled back.
 The app `headworks` is the platform itself; see `operations/self_update/`.
 """
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections import Counter

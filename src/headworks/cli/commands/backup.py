@@ -3,8 +3,6 @@
 Read next: `operations/backup/`, `operations/offsite/`, `restore.py`.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

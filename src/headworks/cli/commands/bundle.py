@@ -1,7 +1,5 @@
 """`hw bundle`: a support archive with secrets redacted. See `operations/support_bundle.py`."""
 
-from __future__ import annotations
-
 import click
 
 from headworks.cli.context import CliContext

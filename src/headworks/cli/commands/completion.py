@@ -1,7 +1,5 @@
 """`hw completion`: prints the shell completion script for commands, options and unit names."""
 
-from __future__ import annotations
-
 import click
 from click.shell_completion import get_completion_class
 

@@ -4,8 +4,6 @@ A plan's token identifies both the applied configuration and the one in the file
 exactly that plan. If either side has changed since, it fails with a conflict (exit status 7) and changes nothing.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -3,8 +3,6 @@
 The server is in `headworks/console/`.
 """
 
-from __future__ import annotations
-
 lazy from urllib.parse import quote
 
 import click

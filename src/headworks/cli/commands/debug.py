@@ -1,7 +1,5 @@
 """`hw debug`: internal statistics and control of the system process."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -6,8 +6,6 @@ changed, and rolls back if they do not become healthy.
 Read next: `operations/releases/preparation.py`, `operations/releases/deployment.py`.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import suppress

@@ -4,8 +4,6 @@
 (`operations/backup/old_backups.py`).
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

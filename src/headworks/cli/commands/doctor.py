@@ -1,7 +1,5 @@
 """`hw doctor`: runs the checks in `operations/doctor/`, and suggests a fix for each problem."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

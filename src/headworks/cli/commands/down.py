@@ -1,7 +1,5 @@
 """`hw down`: boot stops all units in order, with or without the system process, and then exits."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import suppress

@@ -3,8 +3,6 @@
 The command replaces the `hw` process, so the terminal, stdin, signals and the exit status need no forwarding.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Mapping, Sequence

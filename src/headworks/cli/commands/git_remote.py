@@ -3,8 +3,6 @@
 Read next: `operations/releases/git_hooks.py`.
 """
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """`hw graph`: the dependencies, triggers and data flow between units."""
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from typing import NamedTuple

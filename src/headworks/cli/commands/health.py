@@ -1,7 +1,5 @@
 """`hw health`: the health of the platform and its machine, worst first, now or at a time in the last day."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from datetime import datetime, timedelta

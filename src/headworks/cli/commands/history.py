@@ -1,7 +1,5 @@
 """`hw events`, `requests`, `archive`: the event history, the requests of users, and archives of both."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator, Sequence

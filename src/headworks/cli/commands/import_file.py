@@ -3,8 +3,6 @@
 Read next: `headworks/config/importers/`.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from dataclasses import replace

@@ -6,8 +6,6 @@ installed package (see `pyproject.toml`).
 Read next: `examples/station/README.md`, the most complete example.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`hw install-nginx`: makes this node reachable through port 443 alone. See `operations/machine/nginx_service.py`."""
 
-from __future__ import annotations
-
 import click
 
 from headworks.cli.context import CliContext

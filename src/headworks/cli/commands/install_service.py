@@ -3,8 +3,6 @@
 Read next: `operations/machine/systemd_service.py` and `operations/portable_service.py`.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

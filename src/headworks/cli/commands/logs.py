@@ -5,8 +5,6 @@ fetches those of other nodes. Lines are printed as `web.1 | text`, with a colour
 bytes that the program wrote.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """`hw ls`: lists this user's platforms under the names that `--home` accepts."""
 
-from __future__ import annotations
-
 import os
 
 import click

@@ -1,7 +1,5 @@
 """`hw machine`: detects and repairs configuration drift with pyinfra. It needs no platform."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from pathlib import Path

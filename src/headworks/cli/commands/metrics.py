@@ -4,8 +4,6 @@ The API also has them, but it listens on a Unix socket, which Prometheus cannot 
 expose control of the platform. This server exposes only the metrics.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import socket

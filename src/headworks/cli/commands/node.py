@@ -3,8 +3,6 @@
 Nodes are defined in `headworks/nodes/`. `system/cluster/membership.py` handles the requests.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

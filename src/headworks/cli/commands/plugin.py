@@ -3,8 +3,6 @@
 Read next: `operations/plugin_packages.py`.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import click

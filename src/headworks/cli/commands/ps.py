@@ -1,7 +1,5 @@
 """`hw ps`: one line per instance, with its desired and actual state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 

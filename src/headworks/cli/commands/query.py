@@ -1,7 +1,5 @@
 """`hw query`. Implemented in `historian/queries/`."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from contextlib import ExitStack

@@ -3,8 +3,6 @@
 Read next: `operations/releases/rebuilding.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import click

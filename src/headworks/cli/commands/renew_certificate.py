@@ -1,7 +1,5 @@
 """`hw secret renew`: replaces a certificate of `tls: auto`. Read next: `system/proxy/renewal.py`."""
 
-from __future__ import annotations
-
 import click
 
 from headworks.cli.context import CliContext

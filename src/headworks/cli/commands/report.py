@@ -1,7 +1,5 @@
 """`hw report`. Implemented in `historian/reports/`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

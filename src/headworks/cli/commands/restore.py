@@ -3,8 +3,6 @@
 Read next: `operations/backup/restoring.py`, `operations/backup/config_placement.py`, `operations/offsite/fetching.py`.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """`hw run`: runs a task now, streams its output and reports the result in the exit status."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable

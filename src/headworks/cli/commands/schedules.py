@@ -1,7 +1,5 @@
 """`hw next`, `pause`, `resume`, `cancel`, `backfill`: previewing and controlling scheduled runs."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Read next: `headworks/schema_registry/__init__.py`.
 """
 
-from __future__ import annotations
-
 import click
 
 from headworks.cli.context import CliContext

@@ -1,7 +1,5 @@
 """`hw secret`: sets, lists, rotates and removes secrets. Read next: `system/secrets/distribution.py`."""
 
-from __future__ import annotations
-
 import sys
 import time
 from typing import Any, cast

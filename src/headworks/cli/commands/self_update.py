@@ -1,7 +1,5 @@
 """`hw self-update`: switch a platform to another version of Headworks. See `operations/self_update/`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

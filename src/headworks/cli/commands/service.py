@@ -1,7 +1,5 @@
 """`hw service`: manages the services that recipes provide."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`hw service export`, `import` and `clone`: the database of one app on a provisioned service."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each session is a separate process (`headworks/session/`). Read next: `cli/session_terminal.py`, its client.
 """
 
-from __future__ import annotations
-
 import click
 
 from headworks.cli.context import CliContext

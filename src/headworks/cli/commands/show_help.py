@@ -1,7 +1,5 @@
 """`hw help [COMMAND]`: the same text as `--help`. `hw help --all` lists every command."""
 
-from __future__ import annotations
-
 import click
 from click.shell_completion import CompletionItem
 

@@ -1,7 +1,5 @@
 """`hw stage`: preview a stage, replay its source, and acknowledge its incidents."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

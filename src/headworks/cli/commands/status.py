@@ -1,7 +1,5 @@
 """`hw status`: the state of the platform on one screen, with a suggested next command."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 In a cluster, all nodes see the same entries under `/shared`.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from functools import partial

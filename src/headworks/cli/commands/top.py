@@ -6,8 +6,6 @@ Without a terminal, `hw up` prints a line for each state change.
 
 # ruff: noqa: TID251 (needs Linux)
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -4,8 +4,6 @@ The commands speak the Kafka protocol, so they work with both the embedded broke
 command starts the embedded broker. The implementation is in `cli/topics/`, which is imported lazily.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ Each submits one request and waits for its result, except `send`, which delivers
 their channel. `model/supervision/selection.py` defines `--all`, `--label` and `--app` for each verb.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """`hw validate`: checking the files of a platform or an app."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

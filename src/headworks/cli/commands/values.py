@@ -4,8 +4,6 @@ On a terminal, `watch` shows a line per name with a sparkline of the last minute
 reading.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """`hw version`: prints the versions of Headworks and Python."""
 
-from __future__ import annotations
-
 import platform
 
 import click

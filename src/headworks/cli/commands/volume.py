@@ -1,7 +1,5 @@
 """`hw volume`: lists, allocates and deletes volumes. Read next: `operations/volumes.py`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """`hw why`: explains a unit's state, nearest cause first, and suggests a fix."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import cast
 

@@ -1,7 +1,5 @@
 """`hw deploy --plan`: compares an app.yaml with the running release, without building it."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 

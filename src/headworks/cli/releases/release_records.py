@@ -1,7 +1,5 @@
 """The part of `hw releases` that lists the records which the stages of each release have processed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks.cli.context import CliContext, missing_nodes

@@ -3,8 +3,6 @@
 Every command imports this module first, so it imports almost nothing.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A shell's redirection is no substitute: Windows PowerShell 5.1 re-encodes binary
 truncated file that others can read.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

@@ -2,8 +2,6 @@
 
 # ruff: noqa: TID251 (runs on the server)
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Answers the server's requests for local files and their Git history. Only paths on the command line are sent."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

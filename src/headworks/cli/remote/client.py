@@ -1,7 +1,5 @@
 """Runs `ssh`, and connects this process's streams, signals and files to the command on the server."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

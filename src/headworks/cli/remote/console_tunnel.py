@@ -1,7 +1,5 @@
 """The remote `hw console`: forwards a port of the client to a console that listens only on the server's loopback."""
 
-from __future__ import annotations
-
 import signal
 from urllib.parse import urlsplit
 

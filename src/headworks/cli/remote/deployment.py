@@ -1,7 +1,5 @@
 """Receives the source of a remote `hw deploy`, and checks that it does not undo somebody else's release."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

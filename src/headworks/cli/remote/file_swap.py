@@ -1,7 +1,5 @@
 """Replaces several files of a directory in a way that can be undone without needing disk space."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterable

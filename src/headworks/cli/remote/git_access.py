@@ -2,8 +2,6 @@
 
 # ruff: noqa: TID251 (runs on the server)
 
-from __future__ import annotations
-
 import os
 import re
 import signal

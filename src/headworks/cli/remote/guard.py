@@ -4,8 +4,6 @@ The check sees the very parameters that the command receives. Path parameters st
 click would open them on the server.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Recognizes the data in a configuration directory, which a working copy must not change."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ A connection keeps the role of the key that opened it. Its name is therefore a d
 `ssh`, the contents of its key files and the keys of its agent. If any of these is unknown, nothing is shared.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

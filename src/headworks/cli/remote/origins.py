@@ -4,8 +4,6 @@ A checkout is up to date if it made that change itself, or if its Git history ha
 commit, it must have the server's version of each file that it replaces, in the last applied commit or a later one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import time

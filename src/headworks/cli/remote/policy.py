@@ -1,7 +1,5 @@
 """Decides from a command's declaration whether a grant may run it over SSH, and whether it needs stdin. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

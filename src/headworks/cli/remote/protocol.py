@@ -3,8 +3,6 @@
 Each channel has its own window, so unread input never delays a signal. See docs/contributors/formats/remote.md.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import struct

@@ -5,8 +5,6 @@ The child may replace itself, as `hw exec` does. It is terminated when the conne
 
 # ruff: noqa: TID251 (runs on the server)
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

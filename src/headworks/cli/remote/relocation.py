@@ -3,8 +3,6 @@
 That directory must stay root's, because root runs nginx with a file in it. Data cannot be copied while units write it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -4,8 +4,6 @@ Responses are redacted before they are formatted, which could truncate a secret.
 output that is no response.
 """
 
-from __future__ import annotations
-
 import io
 import sys
 from collections.abc import Callable, Iterable

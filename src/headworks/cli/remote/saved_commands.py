@@ -1,7 +1,5 @@
 """`hw access connect` and `disconnect`: saved names for the addresses of remote platforms."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

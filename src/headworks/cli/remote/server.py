@@ -5,8 +5,6 @@ A grant's key can only speak the protocol or use Git. Its requested command neve
 
 # ruff: noqa: TID251 (runs on the server)
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

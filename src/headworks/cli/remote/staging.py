@@ -4,8 +4,6 @@ The upload for `/srv/plant` is placed in `STAGE/srv/plant`, and symlinks stand i
 level. Relative paths then resolve as they will afterwards, and removing the prefix gives the final specification.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 from collections.abc import Collection

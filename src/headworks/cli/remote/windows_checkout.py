@@ -1,7 +1,5 @@
 """Restores what a checkout on Windows lacks before it is sent: execute bits, symlinks and LF line endings."""
 
-from __future__ import annotations
-
 import io
 import re
 import tarfile

@@ -7,8 +7,6 @@ alone. `host/replaced_files.py` keeps the previous versions of the others.
 
 # ruff: noqa: TID251 (runs on the server)
 
-from __future__ import annotations
-
 import hashlib
 import os
 import signal

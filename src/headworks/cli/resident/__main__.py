@@ -1,8 +1,6 @@
 """The resident process. Its argument is the home, and stdin is the listening socket. It exits when idle."""
 
 # ruff: noqa: TID251 (needs Linux)
-from __future__ import annotations
-
 import gc
 import importlib
 import io

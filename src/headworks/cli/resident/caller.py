@@ -1,8 +1,6 @@
 """Hands the current command to the resident process, if the platform has one for this caller."""
 
 # ruff: noqa: TID251 (needs Linux)
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -7,8 +7,6 @@
 If the connection ends before PRINTING, `hw` runs the command itself. If `hw` closes it, the command is cancelled.
 """
 
-from __future__ import annotations
-
 from typing import TypedDict
 
 READY, PRINTING, FINISHED = b"r", b"p", b"f"

@@ -3,8 +3,6 @@
 The web console uses the same descriptions: `console/static/actions.js`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks.cli.top.model import PlatformState, UnitAction

@@ -1,7 +1,5 @@
 """Updates from the threads in `feed.py` and `output_reader.py`, and how each changes the view's state."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ Anything beyond the screen is returned as an effect, which `live_view.py` execut
 lazydocker, process-compose, vi and less are accepted too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 

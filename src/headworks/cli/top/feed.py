@@ -6,8 +6,6 @@ query is throttled to at most a twentieth of the system process's time.
 Read next: `changes.py` (the update types), `headworks/client/live.py`.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 import uuid

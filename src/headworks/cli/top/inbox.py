@@ -1,7 +1,5 @@
 """A queue from several threads to one reader, which can poll it along with its file descriptors."""
 
-from __future__ import annotations
-
 import os
 from collections import deque
 from contextlib import suppress

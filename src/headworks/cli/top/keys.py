@@ -4,8 +4,6 @@ The sequences of xterm, the Linux console, rxvt, screen and tmux are all recogni
 a terminal's reply to a query, decodes to one key with an empty name.
 """
 
-from __future__ import annotations
-
 import re
 
 LETTERS = {

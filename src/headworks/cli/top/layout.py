@@ -4,8 +4,6 @@ On a small screen the lower pane is dropped first, then headers and warnings. Th
 always remain.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from headworks.cli.context import cannot_write

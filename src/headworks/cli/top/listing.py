@@ -6,8 +6,6 @@ other sort order gives a flat list.
 Read next: `picture.py` (renders the rows).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 

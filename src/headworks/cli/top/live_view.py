@@ -8,8 +8,6 @@ It wakes for keys, for news, and once a second for the clock.
 
 # ruff: noqa: TID251 (needs Linux)
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -3,8 +3,6 @@
 Read next: `control.py` (key handling), `picture.py` (rendering).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple

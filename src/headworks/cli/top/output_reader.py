@@ -4,8 +4,6 @@ Like `hw logs`, it reads the files directly, so a log of gigabytes opens instant
 runs in a thread, because a search can be slow. Reads for an earlier selection are abandoned.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -3,8 +3,6 @@
 The scroll position is a line number rather than a distance from the end, so new output does not move the view.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

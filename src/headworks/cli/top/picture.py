@@ -3,8 +3,6 @@
 Only visible rows are rendered, so a thousand units cost no more than twenty. See also `layout.py` and `panes.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ Ctrl-C and Ctrl-Z arrive as keys; for other signals, see `live_view.py`.
 
 # ruff: noqa: TID251 (needs Linux)
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

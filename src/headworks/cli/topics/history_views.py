@@ -1,7 +1,5 @@
 """Formats the extent of a topic's history, and the effect of a load or correction."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from datetime import tzinfo

@@ -1,7 +1,5 @@
 """`hw topic limits`: the embedded broker's limits and user quotas, with their current usage."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

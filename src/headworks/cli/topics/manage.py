@@ -1,7 +1,5 @@
 """The `hw topic` commands `reset`, `forget`, `rm`, `empty` and `repair`. Called by `commands/topic.py`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from urllib.parse import quote

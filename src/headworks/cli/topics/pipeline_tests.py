@@ -1,7 +1,5 @@
 """The pipeline tests of `hw test`: finds their configuration, runs them and formats the verdicts."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`hw topic tail` and `hw topic produce`. Called by `cli/commands/topic.py`."""
 
-from __future__ import annotations
-
 import codecs
 import json
 import sys

@@ -1,7 +1,5 @@
 """`hw topic replicas`: prints a plan that changes a topic's replication factor. Called by `commands/topic.py`."""
 
-from __future__ import annotations
-
 import json
 
 import click

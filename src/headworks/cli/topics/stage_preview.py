@@ -1,7 +1,5 @@
 """`hw stage try`: shows the newest records of a stage's source as the stage would write them."""
 
-from __future__ import annotations
-
 import json
 import sys
 from contextlib import closing

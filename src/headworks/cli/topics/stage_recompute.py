@@ -1,7 +1,5 @@
 """`hw stage recompute`: parses the range, and shows the effect on each target."""
 
-from __future__ import annotations
-
 import time
 from datetime import tzinfo
 from functools import partial

@@ -1,7 +1,5 @@
 """`hw stage repair`: shows the effect on each target."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import tzinfo
 from functools import partial

@@ -1,7 +1,5 @@
 """The responses and tables of `hw topic` for topics and consumer groups."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Container, Mapping, Sequence
 

@@ -4,8 +4,6 @@ A subject is the full name of a unit, `TOPIC` with a topic's name, or `PLATFORM`
 records, which are not examined. If in doubt, a predicate is true.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator
 from pathlib import PurePath

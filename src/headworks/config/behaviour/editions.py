@@ -1,7 +1,5 @@
 """The consequences of a file's `version`: which stages restart, and what a plan reports. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

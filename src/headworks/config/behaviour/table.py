@@ -3,8 +3,6 @@
 To add a row, see "A change of behaviour" in docs/contributors/making-changes.md.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from headworks.config.behaviour import affected

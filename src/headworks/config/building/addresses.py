@@ -3,8 +3,6 @@
 Only the syntax is checked, because a name that does not resolve today may resolve tomorrow.
 """
 
-from __future__ import annotations
-
 import re
 from ipaddress import ip_address
 

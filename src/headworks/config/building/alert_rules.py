@@ -3,8 +3,6 @@
 Such a stage is supervised, placed, monitored and backed up like any other. Read next: `stage/alarms/alert_rule.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from functools import cache, partial

@@ -1,7 +1,5 @@
 """Builds `alerts:`, and validates its URLs as far as possible without reading secrets."""
 
-from __future__ import annotations
-
 import re
 from fnmatch import fnmatchcase
 from typing import Literal

@@ -4,8 +4,6 @@ The applied configuration holds password references and certificate paths, never
 `system/processes/broker_access.py`, which derives the broker's settings from them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

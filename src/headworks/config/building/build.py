@@ -6,8 +6,6 @@ invalid value is reported and left at its default, so that later checks still fi
 Read next: `triggers.py`; `policies.py` for readiness and restarts; `loading.py`, which calls this for every unit.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from difflib import get_close_matches

@@ -1,7 +1,5 @@
 """`build_env:` of an app. Variables are resolved at load time; secrets are read for each build and never stored."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from headworks.config.building.build import checked_env

@@ -6,8 +6,6 @@ calendar, and triggers that use it fall back to every day.
 Read next: `triggers.py`, which uses them; `schedules/calendar.py`, which defines the types.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -7,8 +7,6 @@ and display. Addresses copied from the settings of another Kafka client are reco
 Read next: `config/cluster_connection.py`, which reads the secrets when a client connects.
 """
 
-from __future__ import annotations
-
 import os
 import re
 

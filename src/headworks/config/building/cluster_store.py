@@ -1,7 +1,5 @@
 """Builds the address of the cluster store from `engines: {store: …}`: embedded, or an external server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from urllib.parse import parse_qs
 

@@ -1,7 +1,5 @@
 """Builds the settings of the web console from `console:`."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from urllib.parse import urlsplit

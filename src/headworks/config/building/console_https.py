@@ -1,7 +1,5 @@
 """Expands `console.https` into a service with `proxy:`, which runs `console/relay.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Builds and validates `image:` and the settings that require it."""
 
-from __future__ import annotations
-
 import os
 import re
 

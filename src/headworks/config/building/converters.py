@@ -6,8 +6,6 @@ dead-letter every old record. An older schema is available only if it was applie
 Read next: `model/records/schema_versions.py`, which selects the converters for a record; `records/conversion.py`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

@@ -6,8 +6,6 @@ traversal uses a stack rather than recursion, because a chain of ten thousand ta
 Read next: `host_checks.py`, for the checks that depend on this machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec

@@ -1,7 +1,5 @@
 """Builds `dashboards:`. Topics need not be declared, because apps and Kafka clients create them too."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from headworks.config.building.declared import Declared, KeyPath

@@ -1,7 +1,5 @@
 """Builds and validates `data:`. Read next: `host/data_directories.py`, which manages the directories."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import combinations
 

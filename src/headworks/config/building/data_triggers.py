@@ -3,8 +3,6 @@
 Called by `triggers.py` for each trigger, and by `loading.py` for the checks that need all topics.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 Read next: `build.py`, which builds the unit's spec from this; `policies.py` for its runtime behaviour.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Container, Mapping, Sequence

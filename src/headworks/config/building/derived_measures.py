@@ -1,7 +1,5 @@
 """Builds the measures that are computed from other measures: formulas and comparisons."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from headworks.config.building.declared import Declared, KeyPath

@@ -1,7 +1,5 @@
 """Reads and validates the keys of a stage that describe devices. Read next: `connector_api/lists/device_lists.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Hashable, Mapping
 from contextlib import suppress

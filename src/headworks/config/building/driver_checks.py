@@ -4,8 +4,6 @@ A driver runs in a child process (`stage/driver_check.py`), so a broken one cann
 driver is only a warning, because it must not prevent the other units from being applied.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -7,8 +7,6 @@ appear only as a crash loop.
 Read next: `run_environment.py`, which resolves programs by the same rule when a run starts.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re

@@ -1,7 +1,5 @@
 """Splits a unit's `limits:` into rlimits and cgroup limits."""
 
-from __future__ import annotations
-
 from headworks.config.building.declared import Declared
 from headworks.config.reading.yaml_nodes import ScalarNode
 from headworks.config.schema.limits import CGROUP_KEYS, UnitLimits

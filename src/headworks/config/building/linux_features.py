@@ -3,8 +3,6 @@
 This check reads the files before anything is built, because expanding a recipe already examines the machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from headworks.config.reading.diagnostics import Report

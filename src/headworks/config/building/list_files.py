@@ -1,7 +1,5 @@
 """Opens a list of devices, tags or keys, and reports its problems. Read next: `connector_api/lists/`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Called by `device_lists.py`. Read next: `connector_api/lists/node_lists.py`.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

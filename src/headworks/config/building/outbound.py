@@ -1,7 +1,5 @@
 """Builds `outbound:`. The certificates become part of the spec, so that plans, rollbacks and backups include them."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

@@ -1,7 +1,5 @@
 """Checks certificate and key files in advance, because OpenSSL's errors come late and are cryptic."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

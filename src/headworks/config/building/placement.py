@@ -5,8 +5,6 @@ Only deployed apps can span nodes, because the directory of a platform.yaml exis
 Read next: `core/cluster/placement.py`, which chooses the nodes.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from headworks.config.building.declared import Declared

@@ -6,8 +6,6 @@ maximum or an unknown time zone, and fills in the defaults for the unit's kind.
 Read next: `triggers.py`; `cross_checks.py`, for errors that involve several units.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 from zoneinfo import ZoneInfo

@@ -3,8 +3,6 @@
 Read next: `pem_files.py`, for certificates and keys.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.config.building.declared import Declared

@@ -1,7 +1,5 @@
 """Builds the `proxy:` of a service, and directs its checks at the private port of each run."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable

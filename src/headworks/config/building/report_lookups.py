@@ -1,7 +1,5 @@
 """Builds a report's `lookup`. The rows are stored in the spec, like its `keys`, so `sql` needs no access to files."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, time, tzinfo
 from itertools import islice

@@ -1,7 +1,5 @@
 """Builds `reports:`. Expressions are checked when a report runs, because that needs DuckDB."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

@@ -11,8 +11,6 @@ optional field could ever be added.
 A new major version may change anything. Called by `topics.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from math import inf

@@ -1,7 +1,5 @@
 """Suggests a device list where many stages differ only in their device. Each stage has its own commits and reports."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress

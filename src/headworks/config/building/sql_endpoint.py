@@ -1,7 +1,5 @@
 """Builds the settings of the SQL endpoint from `sql:`."""
 
-from __future__ import annotations
-
 from headworks.config.building.broker import listener_tls
 from headworks.config.building.cluster import server_problem
 from headworks.config.building.declared import Declared

@@ -1,7 +1,5 @@
 """Validates the tables that a stage's query has besides `records`: its lookups, and the state of each key."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -3,8 +3,6 @@
 Read next: `headworks/connectors/` for addresses, `headworks/stage/` for the runtime.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Builds `shifts:`, and the `bands` and prices of a report. Read next: `history/reports/periods.py`."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -7,8 +7,6 @@ and an error with the embedded broker.
 Read next: `streams/log/topic_settings.py`, which lists the settings and how the embedded broker handles them.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from headworks.config.building.declared import Declared

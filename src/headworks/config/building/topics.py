@@ -7,8 +7,6 @@ compatible with the latest one of the same major version, so that old and new cl
 Read next: `schema_evolution.py`, which defines compatibility.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

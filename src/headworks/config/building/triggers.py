@@ -6,8 +6,6 @@ their days, so each trigger is self-contained.
 Read next: `calendars.py`, which resolves the names; `core/scheduling/fire_times.py`, which evaluates schedules.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b

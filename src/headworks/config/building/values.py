@@ -1,7 +1,5 @@
 """Builds the engine for the latest readings from `engines: {values: …}`: embedded, optionally with Redis."""
 
-from __future__ import annotations
-
 import re
 
 from headworks.config.building.declared import Declared

@@ -1,7 +1,5 @@
 """Builds `volumes:`, and attaches each volume to the units that reference it. Read next: `host/volumes/`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

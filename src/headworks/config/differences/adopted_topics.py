@@ -1,7 +1,5 @@
 """The risks of declaring a topic that already exists, whose settings no configuration describes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace

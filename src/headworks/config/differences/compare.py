@@ -1,7 +1,5 @@
 """Pairs the values of two configurations."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterator, Mapping

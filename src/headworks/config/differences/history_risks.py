@@ -1,7 +1,5 @@
 """Marks the changes after which a topic's history no longer has the files that were archived so far."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from pathlib import PurePath
 

@@ -1,7 +1,5 @@
 """Decides whether a changed limit lets a rule miss alarms. Pure. A change that cannot be shown to be safe is a risk."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Hides the secrets in the values of a plan. Plans are posted in pull requests, so doubtful parts are hidden too."""
 
-from __future__ import annotations
-
 import json
 import re
 

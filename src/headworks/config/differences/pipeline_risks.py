@@ -1,7 +1,5 @@
 """The risks of a change that depend on other units, unlike those of `risks.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable, Iterable, Mapping
 from fnmatch import fnmatchcase

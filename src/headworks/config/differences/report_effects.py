@@ -4,8 +4,6 @@ Totals are computed on request from the current lists, so removing a meter remov
 changes only the periods after its date, and is marked too if that is in the past, because it may be mistyped.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Recognizes the changes that delete data or remove protection. Documented in docs/deployment/changes.md."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 A field's key is its name without `_s` or `_bytes`, unless `_KEYS` renames it or `_configured` restructures it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

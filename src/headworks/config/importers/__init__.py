@@ -10,8 +10,6 @@
 Read next: `draft.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

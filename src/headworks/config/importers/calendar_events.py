@@ -6,8 +6,6 @@ become the trigger's `days:`.
 Read next: `schedules/cron_expression.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from zoneinfo import ZoneInfo

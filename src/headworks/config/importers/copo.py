@@ -6,8 +6,6 @@ Copo runs a process once per trigger and never restarts it, so each becomes a ta
 Read next: `source.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any

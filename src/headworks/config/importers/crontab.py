@@ -6,8 +6,6 @@ PATH and the file's variables) becomes a class. Like cron, the tasks skip missed
 Read next: `program_names.py`, which names the tasks.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

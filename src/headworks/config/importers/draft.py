@@ -12,8 +12,6 @@ in `platform.yaml` syntax. It keeps the original unit and class names, including
 Read next: `formats.py`, which detects the format.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Read next: `procfile.py`.
 """
 
-from __future__ import annotations
-
 import os
 
 from headworks.config.importers.draft import Draft, ForeignFile, read_file

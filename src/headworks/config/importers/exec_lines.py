@@ -7,8 +7,6 @@ command is run with `exec`.
 Read next: `systemd_units.py`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Read next: `process_compose.py`.
 """
 
-from __future__ import annotations
-
 from headworks.config.reading import yaml_nodes
 from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.yaml_nodes import MappingNode, Node, SequenceNode

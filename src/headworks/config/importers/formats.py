@@ -7,8 +7,6 @@ report the error. Any other file is rejected.
 Read next: `crontab.py`, a complete importer.
 """
 
-from __future__ import annotations
-
 import re
 from fnmatch import fnmatchcase
 

@@ -11,8 +11,6 @@ written with three quotes, and `::` in an unquoted string.
 Read next: `murmur.py`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import NoReturn

@@ -6,8 +6,6 @@ which reveals the line number.
 Read next: `supervisord.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from configparser import MissingSectionHeaderError, ParsingError, RawConfigParser

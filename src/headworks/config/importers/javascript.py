@@ -13,8 +13,6 @@ which the caller can report.
 Read next: `pm2.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -7,8 +7,6 @@ docs/reference/import-keys.md from the tables.
 Read next: `draft.py`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 NO_MEMORY_LIMIT = "use `limits: {memory: 2GiB}`, which requires cgroup v2"

@@ -3,8 +3,6 @@
 Read next: `toml.py`, `hocon.py`.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 

@@ -3,8 +3,6 @@
 Read next: `writing.py`.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Mapping, Sequence

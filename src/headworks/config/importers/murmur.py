@@ -6,8 +6,6 @@ names. Murmur's five built-in variables have the same names in Headworks.
 Read next: `source.py`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 `python -m headworks.config.importers.page DIRECTORY` writes it into a checkout; a test checks that it is current.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Read next: `supervisord.py`.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 

@@ -7,8 +7,6 @@ its child processes, so such programs are started by `CLUSTER`, a short script i
 Read next: `javascript.py`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -6,8 +6,6 @@ variables in its `env:`, so those that a command uses are added there, and the c
 Read next: `foreign_yaml.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -6,8 +6,6 @@ When process-compose loads its file, it expands `${NAME}` from `.env` or its own
 Read next: `process_compose.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 

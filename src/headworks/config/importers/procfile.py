@@ -6,8 +6,6 @@ runs `release` before a new version starts, so it becomes a task.
 Read next: `shell_lines.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from typing import Any

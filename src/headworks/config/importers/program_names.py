@@ -8,8 +8,6 @@
 Setup commands (`cd`, tests) and wrappers (`nice`, `sudo`, `python`) are skipped.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections import Counter

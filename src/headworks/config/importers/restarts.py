@@ -6,8 +6,6 @@ therefore span that many starts, and a successful start must reset the count.
 Read next: `supervisord.py`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from headworks.foundation.durations import duration_text

@@ -6,8 +6,6 @@ statistics apply to the program.
 Read next: `procfile.py`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Sequence

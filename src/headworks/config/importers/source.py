@@ -7,8 +7,6 @@ same key.
 Read next: `copo.py`, the simplest importer that uses it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from headworks.config.importers.draft import Draft

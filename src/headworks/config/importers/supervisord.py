@@ -7,8 +7,6 @@ becomes one service per number, which preserves its ports and names.
 Read next: `ini.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -6,8 +6,6 @@ service gets `watch:` instead. The streams of a socket unit become `listen:`.
 Read next: `systemd_units.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence

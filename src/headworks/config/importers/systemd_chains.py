@@ -7,8 +7,6 @@ that unit's triggers and then triggers it.
 Called by `systemd_units.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any
 

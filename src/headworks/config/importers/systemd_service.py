@@ -6,8 +6,6 @@ seconds to stop.
 Read next: `systemd_units.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator

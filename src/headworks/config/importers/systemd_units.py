@@ -7,8 +7,6 @@ Read next: `systemd_service.py`, for the settings of one service; `calendar_even
 `systemd_activation.py`, for paths and sockets; `systemd_chains.py`, for tasks that start together.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ position of each key. It skips values, so it is much simpler than a parser.
 Read next: `copo.py`.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Iterator, Mapping

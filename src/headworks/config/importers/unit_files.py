@@ -6,8 +6,6 @@ appended to the unit's directives.
 Read next: `systemd_units.py`.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re

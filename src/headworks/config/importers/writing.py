@@ -3,8 +3,6 @@
 Read next: `merging.py`, which produces the content.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from textwrap import wrap

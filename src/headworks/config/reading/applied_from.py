@@ -8,8 +8,6 @@ count as one directory, and a restarted program finds the newest release. The re
 unit specs, so the next `hw up` or `hw apply` restarts the units if the link has changed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Error messages quote the files that a configuration refers to. The limit is proc
 threads.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator, Sequence

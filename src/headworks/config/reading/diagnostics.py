@@ -6,8 +6,6 @@ Its `detail` carries them over the API, where `errors_of` recovers them and `ren
 Read next: `yaml_nodes.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 lazy from textwrap import wrap

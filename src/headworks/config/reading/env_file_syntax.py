@@ -14,8 +14,6 @@ line, which may hold a secret.
 Called by `config/env_files.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

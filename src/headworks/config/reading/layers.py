@@ -12,8 +12,6 @@ not its `version`.
 Read next: `variables.py`, then `loading.py`, the caller.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from glob import has_magic, iglob

@@ -1,7 +1,5 @@
 """Finds the configuration file of a platform. Read next: `platform_name.py`, `layers.py`."""
 
-from __future__ import annotations
-
 import os
 
 from headworks.errors import NotFound

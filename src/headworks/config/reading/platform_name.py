@@ -7,8 +7,6 @@ expression finds it in under a millisecond. Other files go through the YAML pars
 Read next: `layers.py`, which reads the whole file.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The literal values in a unit's `env:` and `env_file:`, which `hw bundle` redacts because programs print them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from headworks.config.reading.variables import VariableError, parse

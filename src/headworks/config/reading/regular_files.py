@@ -3,8 +3,6 @@
 Called by `layers.py` for includes, and by `config/building/calendars.py` for files of dates.
 """
 
-from __future__ import annotations
-
 import codecs
 import errno
 import os

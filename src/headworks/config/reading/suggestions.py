@@ -1,7 +1,5 @@
 """Builds "did you mean …" hints for unknown names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 lazy from difflib import get_close_matches
 

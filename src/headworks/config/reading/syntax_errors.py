@@ -6,8 +6,6 @@ The parser reports where it got stuck, which is seldom where the error is: a mis
 Read next: `yaml_nodes.py`, which runs the parser.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Reading a FIFO waits for its writer, because some secret managers deliver values that way.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.config.reading.confinement import check_readable

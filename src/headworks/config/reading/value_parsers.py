@@ -7,8 +7,6 @@ Durations are in `headworks/foundation/durations.py`. Read next: `config/schema/
 parsers.
 """
 
-from __future__ import annotations
-
 import math
 import re
 

@@ -5,8 +5,6 @@ Thousands of units may see the same thousands of variables, so each unit's own a
 Called by `loading.py`. The kinds of variables are in `config/reading/variables.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TypeVar
 

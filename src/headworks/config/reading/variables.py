@@ -16,8 +16,6 @@ starts** (`expand`), because only then are the date, the run and the secret know
 Read next: `run_environment.py`, which performs the second phase.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache

@@ -13,8 +13,6 @@ recursive parser is an ordinary error.
 Read next: `layers.py`, which finds the files and merges their trees.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from typing import Any, NoReturn

@@ -1,7 +1,5 @@
 """The machines on which conda packages run."""
 
-from __future__ import annotations
-
 import platform
 import sys
 

@@ -1,7 +1,5 @@
 """Expands `backup:` into a task that uses the recipe `restic`, so that restic is installed and pinned like a server."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Read next: `model/recipes/bindings.py`, which applies bindings.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import partial

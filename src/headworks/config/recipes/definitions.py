@@ -1,7 +1,5 @@
 """Stores the definitions of replicated services in the home, so that they are available without any other node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

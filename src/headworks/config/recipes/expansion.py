@@ -4,8 +4,6 @@ Recipe parameters are ordinary unit variables, so there is no template language.
 error points at the recipe or at the user's override, whichever caused it.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Chooses programs that have the `extensions:` of a service."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """The checksum-pinned Maven artifacts of a recipe. `operations/services/maven.py` downloads them."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

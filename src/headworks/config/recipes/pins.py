@@ -3,8 +3,6 @@
 A pin outlives the declaration of its service, like the data.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import socket

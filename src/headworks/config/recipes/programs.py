@@ -3,8 +3,6 @@
 The choice is pinned, so a newly installed version does not replace it. `operations/services/packages.py` downloads.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Writes the files that a configuration needs in the home before it is applied. Every step is idempotent."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from dataclasses import dataclass, field

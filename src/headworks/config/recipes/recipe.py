@@ -1,7 +1,5 @@
 """Finds a recipe and reads its directory into memory, so that the validated files are the ones that get pinned."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from pathlib import Path

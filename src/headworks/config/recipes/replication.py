@@ -4,8 +4,6 @@ The declaring node expands the recipe to validate it and to derive the `Definiti
 from that definition (`operations/services/member.py`).
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -3,8 +3,6 @@
 `version` selects the programs. The others become recipe variables of the same name, with one line for each entry.
 """
 
-from __future__ import annotations
-
 import re
 
 from headworks.config.reading.variable_scopes import text_of

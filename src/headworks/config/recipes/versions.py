@@ -1,7 +1,5 @@
 """Reads the version of a server. The system process uses this module, so it must not import the schema."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The keys of `backup:`. Read next: `config/recipes/backup_task.py`."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

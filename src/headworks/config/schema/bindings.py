@@ -1,7 +1,5 @@
 """Schema of `bind:`. Read next: `config/recipes/binding.py`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from pydantic import BeforeValidator, Field

@@ -1,7 +1,5 @@
 """The keys of `broker:`, which configures authenticated clients of the embedded broker."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

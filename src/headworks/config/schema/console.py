@@ -1,7 +1,5 @@
 """The keys of `console:`, which configures the web console."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from pydantic import BeforeValidator, Field

@@ -1,7 +1,5 @@
 """The schema of `mounts:`."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import BeforeValidator, Field

@@ -1,7 +1,5 @@
 """The keys of `dashboards:`. Read next: `config/building/dashboards.py`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from pydantic import Field

@@ -1,7 +1,5 @@
 """Schema of `data:`, the persistent data of a unit. Read next: `config/building/data.py`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field

@@ -3,8 +3,6 @@
 Read next: `config/building/data_triggers.py`, which builds them. User guide: docs/programs/dependencies.md.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

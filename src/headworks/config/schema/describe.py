@@ -6,8 +6,6 @@ The models in `platform.py` are the only list of keys. `python -m headworks.conf
 Read next: `platform.py`.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 Read next: `validate.py`, which uses it to list valid keys in errors, and `describe.py`, which uses it for `hw explain`.
 """
 
-from __future__ import annotations
-
 import types
 from collections.abc import Iterator
 from functools import cache

@@ -7,8 +7,6 @@ message, and `validate.py` adds the location.
 Read next: `config/reading/value_parsers.py` for the parsers; `config/reading/variables.py` for the syntax of `${…}`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Annotated, Any, Protocol

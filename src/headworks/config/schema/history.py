@@ -3,8 +3,6 @@
 Every key since 0.3.0 has one, or is nested in a key of the same version. Read next: `model/compatibility.py`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

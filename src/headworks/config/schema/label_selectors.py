@@ -1,7 +1,5 @@
 """The types of the keys that name the labels of devices, or select by them. See `model/label_selectors.py`."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The schema of `limits:`, which holds both cgroup limits (per run) and rlimits (per process)."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -6,8 +6,6 @@
 Read next: `validate.py`, the caller. `config/importers/` translates whole files.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 

@@ -1,7 +1,5 @@
 """The keys of `outbound:`. Read next: `config/building/outbound.py`."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field

@@ -3,8 +3,6 @@
 Read next: `config/building/placement.py`, `core/cluster/placement.py`.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field, ValidationInfo

@@ -11,8 +11,6 @@ Read next: `units.py` for services and tasks, `field_types.py` for the field typ
 that are built from the models.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field

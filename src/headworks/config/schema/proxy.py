@@ -1,7 +1,5 @@
 """The schema of a service's `proxy:`. `config/building/proxy.py` turns it into a spec."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from pydantic import BeforeValidator, Field, WithJsonSchema

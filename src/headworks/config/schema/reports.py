@@ -1,7 +1,5 @@
 """The keys of `reports:`. Read next: `config/building/reports.py`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field

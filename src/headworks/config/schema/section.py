@@ -3,8 +3,6 @@
 Read next: `platform.py` and `triggers.py`, which define the models.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Annotated, Any, Self, TypeVar
 

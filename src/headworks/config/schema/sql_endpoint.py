@@ -1,7 +1,5 @@
 """The keys of `sql:`, which configures the read-only SQL endpoint."""
 
-from __future__ import annotations
-
 from pydantic import Field
 
 from headworks.config.schema.broker import ListenerTls

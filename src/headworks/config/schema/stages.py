@@ -3,8 +3,6 @@
 Read next: `config/building/stages.py`, then `headworks/stage/`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated
 

@@ -3,8 +3,6 @@
 Read next: `config/building/cluster.py`.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field

@@ -3,8 +3,6 @@
 Read next: `config/building/topics.py`; `config/building/schema_evolution.py` for the compatibility of record schemas.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from pydantic import BeforeValidator, Field

@@ -6,8 +6,6 @@ Times, dates and weekdays remain strings in these models, because a trigger may 
 Read next: `config/building/triggers.py`. Their behaviour is documented in docs/programs/schedules.md.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field

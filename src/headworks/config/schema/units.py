@@ -4,8 +4,6 @@ Read next: `platform.py` for the top-level keys; `triggers.py` for triggers and 
 which builds specs from the models.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field

@@ -5,8 +5,6 @@ An included `app.yaml` may also have these keys.
 Read next: `core/releases/upgrades.py`, `operations/releases/preparation.py`.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from pydantic import Field

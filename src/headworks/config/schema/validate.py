@@ -6,8 +6,6 @@ and one report contains every error.
 Read next: `config/building/build.py`, which consumes the models.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar

@@ -1,7 +1,5 @@
 """Schema of `volumes:`. Read next: `config/building/volumes.py`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from pydantic import Field

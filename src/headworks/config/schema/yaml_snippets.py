@@ -5,8 +5,6 @@ Users copy these into their files, so each must be valid and do what the user in
 Read next: `other_tools.py`, which translates whole settings.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ In a spec, the dated rows are packed separately from the list itself, with their
 `UNTIL`. Read next: `signals/labels.py` and `signals/grouping.py`, which apply them.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Hashable, Mapping

@@ -5,8 +5,6 @@ nodes need no file. They are compressed, because a stage receives its spec in on
 Read next: `config/building/device_lists.py`, which reads the files.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Collection, Sequence
 from decimal import Decimal

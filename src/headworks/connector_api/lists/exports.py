@@ -3,8 +3,6 @@
 An export describes a whole project, so it also has rows that no driver can read. These are skipped with a warning.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Recognizes the files that users mistake for a table, so that a refusal can name them. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

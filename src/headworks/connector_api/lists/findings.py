@@ -1,7 +1,5 @@
 """Collects the errors and warnings of a list. Thousands of rows may have the same error, so they are grouped."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 In `version: 1`, a list that is valid in this reading keeps its rows. Do not extend it; see `reading.py`.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from headworks.connector_api.lists.device_lists import TAGS_MAX, Row, plain_cell

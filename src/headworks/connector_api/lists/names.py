@@ -1,7 +1,5 @@
 """Turns the labels of a tag list, such as `Voltage L1-N`, into field names."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 import zlib

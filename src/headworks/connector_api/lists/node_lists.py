@@ -6,8 +6,6 @@ The spec has the rows of all nodes, so that servers know every device and a roll
 Read next: `config/building/node_lists.py`, which builds such lists, and `config/node_values.py`, which expands them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace

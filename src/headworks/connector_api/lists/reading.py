@@ -1,7 +1,5 @@
 """Turns the file of a list into rows with the documented columns. Called by `config/building/device_lists.py`."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence

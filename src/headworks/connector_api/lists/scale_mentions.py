@@ -1,7 +1,5 @@
 """Warns of a scale that only a name, a unit in words or a description mentions. Pure. Called by `reading.py`."""
 
-from __future__ import annotations
-
 import re
 
 from headworks.connector_api.lists.formats import ListTable

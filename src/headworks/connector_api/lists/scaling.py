@@ -3,8 +3,6 @@
 Vendors use one title for a multiplier, a divisor and a power of ten, so the cells or the user must settle its meaning.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from contextlib import suppress

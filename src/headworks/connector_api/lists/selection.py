@@ -4,8 +4,6 @@ A stage reads all its tags from each of its devices. A row that is meant for ano
 value from the wrong one.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

@@ -3,8 +3,6 @@
 `tabular/layout.py` goes by the shape of the rows instead, which headings and notes would upset.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Collection, Iterable, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Decides which column holds which setting, from the titles and the option `map`. Read next: `reading.py`."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterable, Mapping, Sequence

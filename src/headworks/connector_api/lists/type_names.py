@@ -1,7 +1,5 @@
 """The option `types`, which defines a vendor's type names for any protocol. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from decimal import Decimal

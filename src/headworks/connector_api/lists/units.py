@@ -1,7 +1,5 @@
 """Separates the factor from a unit such as `0.1 V`. Pure. Called by `scaling.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from decimal import Decimal

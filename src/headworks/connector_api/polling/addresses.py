@@ -1,7 +1,5 @@
 """The hosts and ports of polled devices, from a stage's address and the rows of its `hosts`. Pure."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import urlsplit
 

@@ -5,8 +5,6 @@ Its options and addresses are parsed by pure functions, so a configuration is va
 `connectors/s7/declaration.py` is an example.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The part of a declaration that all polled sources share."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import partial

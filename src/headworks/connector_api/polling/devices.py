@@ -3,8 +3,6 @@
 Validation and the running stage use the same functions, so they cannot disagree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Mapping, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import unquote, urlsplit

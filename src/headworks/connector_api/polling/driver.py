@@ -3,8 +3,6 @@
 A driver owns addresses, the grouping of requests, and decoding. The poller owns everything else.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The fields of a polled source: their names, their scaling and their types. Pure."""
 
-from __future__ import annotations
-
 import math
 import re
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The columns of `hosts` and `tags` for a driver that declares none of its own. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable, Mapping
 

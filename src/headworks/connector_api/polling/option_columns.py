@@ -1,7 +1,5 @@
 """Checks the columns of `hosts` against a driver's options, so that no default silently selects another device."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from headworks.connector_api.declaration import FieldProblem

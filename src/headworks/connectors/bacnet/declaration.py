@@ -1,7 +1,5 @@
 """`bacnet://HOST`: the objects of BACnet/IP devices. See `objects.py` for the fields, and `runtime/` for polling."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """EDE files, and the tables of Niagara and VOLTTRON. Pure. Read next: `lists.py`."""
 
-from __future__ import annotations
-
 import re
 
 from headworks.connector_api.lists.exports import Export, ExportRows

@@ -1,7 +1,5 @@
 """The columns of `hosts` and `tags` for BACnet. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The supported object types, and the notation of a field. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

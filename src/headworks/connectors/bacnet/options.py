@@ -1,7 +1,5 @@
 """The options of a BACnet address, among them the route to a device behind a router. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """HTTP connectors. Implemented in `runtime/webhook.py`, `runtime/poller.py` and `runtime/target.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from functools import partial

@@ -3,8 +3,6 @@
 The stage engine itself is built on topics, so the code is in `stage/kafka/`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

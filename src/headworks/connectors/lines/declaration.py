@@ -1,7 +1,5 @@
 """Sources that read lines of text: `file:`, `serial:` and `tcp://`. Implemented in `runtime/`."""
 
-from __future__ import annotations
-
 import codecs
 import glob
 import os

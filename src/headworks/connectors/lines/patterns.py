@@ -5,8 +5,6 @@ linear-time engine of pydantic-core, which cannot return groups. Nested repetiti
 exponential time even on a line that matches.
 """
 
-from __future__ import annotations
-
 import re
 from re import _parser  # type: ignore[attr-defined]
 from typing import Any

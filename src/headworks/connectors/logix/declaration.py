@@ -5,8 +5,6 @@ services.py   the requests and replies of the Common Industrial Protocol (CIP)
 lists.py      the lists of tags, with `studio.py` and `l5x.py` for the exports of Studio 5000
 """
 
-from __future__ import annotations
-
 import re
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Reads the tags and structures of an L5X file, as the rows that a CSV export would have. Pure. See `studio.py`."""
 
-from __future__ import annotations
-
 from functools import partial
 from xml.parsers import expat
 

@@ -1,7 +1,5 @@
 """The `tags` of a Logix source, which may be an export of Studio 5000 or Kepware. Pure. Read next: `studio.py`."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The CIP replies of a controller, and the Multiple Service Packet, which carries several requests. Pure."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 from itertools import accumulate, pairwise

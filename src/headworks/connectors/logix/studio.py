@@ -1,7 +1,5 @@
 """Turns the tags that Studio 5000 exports into one row for each value. Pure. Read next: `l5x.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from itertools import islice, product

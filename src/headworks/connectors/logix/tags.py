@@ -4,8 +4,6 @@ Each reply states the type of its data. It is compared with the field on every p
 gives bad values instead of wrong ones.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from typing import NamedTuple

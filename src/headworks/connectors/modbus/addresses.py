@@ -1,7 +1,5 @@
 """The addresses of Modbus devices, for `declaration.py` and `lists.py`. Pure."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from headworks.connector_api.declaration import check_integer

@@ -1,7 +1,5 @@
 """The devices on a Modbus connection. See `runtime/source.py`, and `fields.py` for the register map."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial

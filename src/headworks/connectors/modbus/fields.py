@@ -1,7 +1,5 @@
 """The `fields` of a Modbus stage: their syntax, their decoding, and the requests that read them. Pure."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Mapping, Sequence

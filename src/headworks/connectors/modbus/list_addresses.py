@@ -4,8 +4,6 @@ An address that is off by one usually reads a plausible value. So the numbering 
 list as a whole, or from the option `base`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import NamedTuple

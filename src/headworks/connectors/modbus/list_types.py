@@ -1,7 +1,5 @@
 """Resolves the type names, lengths, bits and byte orders of register maps. Pure. Runs after `list_addresses.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from itertools import pairwise

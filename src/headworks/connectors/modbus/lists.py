@@ -1,7 +1,5 @@
 """The columns of Modbus device lists and register maps. Pure. Read next: `fields.py`."""
 
-from __future__ import annotations
-
 import re
 
 from headworks.connector_api.lists.device_lists import DEVICE_COLUMNS, Row

@@ -1,7 +1,5 @@
 """MQTT connectors. Implemented in `runtime/source.py`, `runtime/sparkplug/` and `runtime/target.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """A subscription to an OPC UA server as a source. Implemented in `runtime/source.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial

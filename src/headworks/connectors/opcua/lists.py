@@ -1,7 +1,5 @@
 """The columns of a list of OPC UA variables. Pure. Read next: `runtime/variables.py`."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """A directory of Parquet files as a target. Implemented in `runtime/target.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from headworks.connector_api.declaration import (

@@ -1,7 +1,5 @@
 """Parquet files in an S3 bucket as a target. Implemented in `runtime/s3_target.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from urllib.parse import unquote

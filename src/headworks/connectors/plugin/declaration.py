@@ -4,8 +4,6 @@ All drivers share one scheme, so every process and node can parse the address, w
 `config/building/driver_checks.py` lets the driver validate its own options and fields.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from urllib.parse import unquote

@@ -1,7 +1,5 @@
 """PostgreSQL tables. Implemented in `runtime/reader.py`, `runtime/capture_source.py` and `runtime/writer.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

@@ -3,8 +3,6 @@
 Streams can be replayed and polls cannot, so a polled address has a scheme of its own once it is parsed: `redis+keys`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """The devices and fields of a polled Redis source, and the parsing of their values. Pure."""
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from typing import NamedTuple

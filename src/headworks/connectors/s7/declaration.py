@@ -6,8 +6,6 @@ tag_tables.py     the tag tables that TIA Portal exports
 exports.py        the exports of WinCC and Kepware
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from headworks.connector_api.polling.builtin_drivers import (

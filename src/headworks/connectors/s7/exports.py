@@ -1,7 +1,5 @@
 """The exports of WinCC and Kepware, and the rows of TIA Portal's block editor. Pure. Read next: `tag_tables.py`."""
 
-from __future__ import annotations
-
 import re
 
 from headworks.connector_api.lists.exports import Cells, Export, ExportRows

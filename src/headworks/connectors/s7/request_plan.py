@@ -3,8 +3,6 @@
 No variable is divided between two ranges, because the controller could change it between them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 

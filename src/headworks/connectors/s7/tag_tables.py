@@ -1,7 +1,5 @@
 """The `tags` of an S7 source, which may be a tag table as TIA Portal exports it. Pure. Read next: `exports.py`."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

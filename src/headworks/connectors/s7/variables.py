@@ -3,8 +3,6 @@
 The controller sends plain bytes and cannot check a type. So no type is guessed, and it must fit the address.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from typing import NamedTuple

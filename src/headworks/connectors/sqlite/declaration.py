@@ -1,7 +1,5 @@
 """SQLite tables. Implemented in `runtime/reader.py` and `runtime/writer.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from headworks.connector_api import table_sources, table_targets

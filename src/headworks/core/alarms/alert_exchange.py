@@ -4,8 +4,6 @@ An edge node learns only the acknowledgements of its own alerts, and its silence
 node. Read next: `system/alarms/replication.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from hashlib import blake2b
 from typing import Annotated, Any

@@ -16,8 +16,6 @@ In version 1, the alerts of a device list also produce the events of their summa
 applies it with `record_changes`, so the state and the events are committed together.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping
 from math import inf

@@ -1,7 +1,5 @@
 """Finds the stages whose cause has a condition of its own, so that one cause raises one alert. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from headworks.model.health.conditions import Condition, Kind

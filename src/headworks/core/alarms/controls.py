@@ -3,8 +3,6 @@
 A merge is idempotent and independent of order: entries never change, except that a silence can be ended.
 """
 
-from __future__ import annotations
-
 from headworks.core.draft import Draft, record_event
 from headworks.foundation.durations import span
 from headworks.model.alarms.controls import (

@@ -4,8 +4,6 @@ Each side stores only how far it has received the other's changes, so a restored
 Read next: `system/alarms/episode_replication.py`.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Annotated, Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Episodes as the API represents them, their ranking, and their import from events. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -3,8 +3,6 @@
 Read next: `episode_recording.py`, which fills it; `system/alarms/episode_journal.py`, which stores it.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Iterable, Iterator
 from itertools import takewhile

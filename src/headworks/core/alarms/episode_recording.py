@@ -4,8 +4,6 @@ It compares the log with the current alerts instead of following events. So the 
 alert arrive does not matter, and a restart repeats nothing.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Container, Iterable, Mapping
 from hashlib import blake2b

@@ -1,7 +1,5 @@
 """The columns of the CSV export, for the console and `hw alert history`. Pure."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from headworks.core.alarms.episode_history import AlertEpisode

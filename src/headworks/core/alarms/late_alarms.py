@@ -6,8 +6,6 @@ ended by then is sent as a condition with its true times, and the servers raise 
 Used by `system/cluster/fleet/check_ins.py`.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime, tzinfo

@@ -1,7 +1,5 @@
 """Decides which alerts a destination receives, and when: silences, routes and escalation. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from math import inf

@@ -10,8 +10,6 @@ A server without `alerts.to` inherits the destinations of the others. They send 
 coordinates its own alerts like cluster-wide ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Mapping, Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Its notices are retried one by one, then in a brief form, and then only when not
 only if the destination has accepted another in the meantime, so one that refuses everything loses nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks.model.alarms.notifications import Notice

@@ -4,8 +4,6 @@ Servers know each other's open alerts from `alert_exchange.py`. A standby copy i
 unavailable, and lasts as long as the original, so that a destination that was paged also receives the recovery.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 
 from msgspec.structs import replace

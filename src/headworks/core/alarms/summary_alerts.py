@@ -10,8 +10,6 @@ resolved at 10:20. It is acknowledged while all its members are, and has the rem
 Read next: `core/alarms/alerts.py`, which records the events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace

@@ -7,8 +7,6 @@ keep running. An arriving service is tested unless another node has verified it.
 Called by `fold.py`; `system/cluster/apps/assignment.py` reports the events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 
 from msgspec.structs import replace

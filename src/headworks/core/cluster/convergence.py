@@ -15,8 +15,6 @@ During a rollout both releases are intended, and only the instances that both de
 Called by `system/cluster/apps/cluster_status.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from typing import NamedTuple

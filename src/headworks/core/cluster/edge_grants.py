@@ -6,8 +6,6 @@ on the node, because it prepares a release before any unit is assigned to it.
 Used by `system/cluster/edge/edge_grants.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 

@@ -6,8 +6,6 @@ pending. So it does for a node that cannot prepare the release (`preparation.py`
 alone moves no instances.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import filterfalse
 

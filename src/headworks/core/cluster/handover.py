@@ -8,8 +8,6 @@ of failed nodes. Stages and single instances that move during a rollout stop fir
 Called by `leader.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ a new leader needs only the cluster store, and a lost message causes only a dela
 Called by `system/cluster/apps/leader.py`. Read next: `own_assignment.py`, where a node applies its assignment.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 
 from msgspec import Struct

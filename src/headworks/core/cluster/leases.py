@@ -8,8 +8,6 @@ Called by `fold.py`; `system/cluster/leases/unit_leases.py` reports the events, 
 units.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

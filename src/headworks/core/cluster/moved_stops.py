@@ -3,8 +3,6 @@
 Such a service also lacks `up` while it waits for its trigger. Only the reason distinguishes the two cases.
 """
 
-from __future__ import annotations
-
 from headworks.model.state import Instance
 
 ARRIVED_STOPPED = "stopped on its previous node"

@@ -9,8 +9,6 @@ stops the instances that have moved.
 Called by `system/cluster/apps/assignment.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice
 

@@ -22,8 +22,6 @@ that unit. It does not affect the result.
 Read next: `model/cluster/placement.py` for the types, and `core/apply_config.py` for how a node applies its assignment.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Mapping, Set

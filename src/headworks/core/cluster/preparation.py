@@ -6,8 +6,6 @@ overdue, an edge node is skipped like an offline one (`fleet.py`), and a server 
 Only the leader's plan has the start of each wait, so a new leader waits anew.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

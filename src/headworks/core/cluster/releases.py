@@ -18,8 +18,6 @@ If a node waits for a unit on a later node, that node gets the release too, whic
 Called by `leader.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from math import inf

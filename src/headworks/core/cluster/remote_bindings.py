@@ -5,8 +5,6 @@ from the releases that the cluster uses, so a failover or a network partition ne
 account like an awaited instance, and the client's node waits for that (`dependencies.unmet`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace

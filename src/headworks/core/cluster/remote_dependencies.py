@@ -11,8 +11,6 @@ Called by `fold.py`, `core/scheduling/fire_triggers.py` and `system/cluster/apps
 `restart_propagation.py` for `follow`, and `model/cluster/remote_dependencies.py` for the types.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import get_args
 

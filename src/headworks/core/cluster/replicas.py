@@ -1,7 +1,5 @@
 """The units of replicated services in a node's state. `system/replicas/` decides when to change them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

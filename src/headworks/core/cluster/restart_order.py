@@ -8,8 +8,6 @@ process, and does not need the cluster store, which may be the service being res
 instances within a node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace

@@ -9,8 +9,6 @@ A service that moves to another node counts as restarted once the old node has r
 Called by `remote_dependencies.py` and `apply_decision.py`. `dependencies.ended_needs` propagates stops.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from headworks.core.draft import Draft, instances_of, is_running, put_instance, put_trigger_state

@@ -3,8 +3,6 @@
 Revocation begins when a rolling update ends, so the deploying client waits for it (`operations/releases/rollout.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from headworks.core.cluster.apply_assignment import full_release

@@ -8,8 +8,6 @@ that both releases pin to one node moves without downtime instead.
 Called by `handover.py`, which builds the assignments, and `releases.py`, which ends no rollout in the middle of a move.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster

@@ -1,7 +1,5 @@
 """Finds the units that a release would move away from their volumes or `data:` directories. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from headworks.model.cluster.assignments import ClusterRelease

@@ -10,8 +10,6 @@ decides whether it is repeated.
 Called by `leases.py`; `system/cluster/leases/unit_leases.py` writes and reads the records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TypeVar
 

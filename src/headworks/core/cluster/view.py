@@ -1,7 +1,5 @@
 """The leader's view of the nodes and their apps. Data only; `leader.py` makes the decisions."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ High CPU usage is degraded at once, but transient: it becomes a fault only after
 files or processes fail at once, because programs fail without them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import structs

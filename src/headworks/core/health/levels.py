@@ -1,7 +1,5 @@
 """Maps a usage ratio to a health state. Pure."""
 
-from __future__ import annotations
-
 from headworks.model.health.tree import HealthState
 
 HEADROOM_FRACTION = 0.3  # failure begins when this fraction of the headroom above the limit remains

@@ -3,8 +3,6 @@
 Called by `headworks/system/health/monitor.py`.
 """
 
-from __future__ import annotations
-
 from headworks.core.health.compute import compute
 from headworks.core.health.network import network
 from headworks.core.health.readings_over_time import ReadingHistory

@@ -4,8 +4,6 @@ An interface that was never connected is unused, not faulty. Every network drops
 protocols that this machine does not use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from headworks.core.health.readings_over_time import LINGER_S, RECENT_S, ReadingHistory

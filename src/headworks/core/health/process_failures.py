@@ -4,8 +4,6 @@ A process that is restarted at once looks healthy, however often that happens. A
 counted here, because its own condition reports it. `system/health/process_watch.py` supplies the evidence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

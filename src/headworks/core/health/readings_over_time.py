@@ -1,7 +1,5 @@
 """Compares the newest reading with older ones, to derive rates and sustained conditions. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Evaluates file systems: space, inodes, writability, and their device's latency and write rate. Pure."""
 
-from __future__ import annotations
-
 from headworks.core.health.levels import level
 from headworks.core.health.readings_over_time import ReadingHistory
 from headworks.foundation.durations import span

@@ -1,7 +1,5 @@
 """Decides when a unit's limits deserve an explanation or an alert."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from headworks.foundation.durations import span

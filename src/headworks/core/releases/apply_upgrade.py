@@ -3,8 +3,6 @@
 Called by `apply_decision.py`; `upgrades.py` makes the decisions.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

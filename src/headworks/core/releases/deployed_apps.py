@@ -8,8 +8,6 @@ Called by `apply_config.py` for each applied file, `apply_upgrade.py` for each w
 `system/api/deployment/config.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec

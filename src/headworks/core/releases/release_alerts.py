@@ -4,8 +4,6 @@ The alert stays open until the next deployment or rollback of the app ends. Canc
 none. Reported by `system/cleanup/after_rollout.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ A single-node app stores the stack in `Deployment.earlier`. For a cluster app it
 which leaders of every version write; older nodes would reject an additional field.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct

@@ -6,8 +6,6 @@ deployment, not from the task's last run, and survives platform restarts, rollba
 Used by `core/supervision/dependencies.py`. Their order in a rollout: `upgrade_waves.py`.
 """
 
-from __future__ import annotations
-
 from headworks.core.releases.deployed_apps import release_of, releases_of, units_of
 from headworks.model.digests import run_digest
 from headworks.model.releases.releases import Deployment, Rollout, is_release_task

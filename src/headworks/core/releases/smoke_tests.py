@@ -7,8 +7,6 @@ is verified (`trials.py`). The result is stored with the run, and survives a res
 `core/supervision/rollout.py` and `upgrade_gate.py` wait for the result; `system/runs/smoke_tests.py` runs the tests.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from headworks.core.releases.verdicts import release_on_trial, trials_of

@@ -3,8 +3,6 @@
 A release stores such an address with the servers of its time. It is recognized by the password of the stage's account.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from urllib.parse import parse_qsl

@@ -4,8 +4,6 @@ A stage may have moved here from a node that ran a release which this node never
 supplements that of the node. Read next: `verdicts.py`, `stage/releases/`.
 """
 
-from __future__ import annotations
-
 from headworks.core.cluster.releases import is_rejected
 from headworks.core.releases.deployed_apps import releases_of
 from headworks.core.releases.verdicts import Verdict, release_named, restored_release, trials_of, verdict

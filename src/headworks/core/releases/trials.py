@@ -11,8 +11,6 @@ untested there too, it is tested next. Without a release to restore, the failure
 `decide.py` calls `next_steps`, and `apply_upgrade.py` the functions for waves. Queries: `verdicts.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import msgspec

@@ -10,8 +10,6 @@ The last wave then waits for the check of the app's sources, which has its own t
 Called by `upgrades.py`; `system/api/deployment/apps.py` shows the reason for a wait.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Iterator
 from typing import Literal, NamedTuple

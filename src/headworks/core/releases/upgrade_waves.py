@@ -8,8 +8,6 @@ Upgrades and rollbacks therefore need no rules of their own for starting and sto
 Called by `upgrades.py`; `system/requests/validate_release.py` checks every mixture before the first wave.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping, Set
 

@@ -12,8 +12,6 @@ A rollback runs no tasks, so the old release must be compatible with the result 
 `next_steps`, and `apply_upgrade.py` applies them. `upgrade_gate.py` decides when a wave has passed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import msgspec

@@ -8,8 +8,6 @@ failure then rejects the whole release, including the units that are already ver
 nothing. Releases that Headworks 0.5.0 or earlier deployed have no trials, and count as verified.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 

@@ -10,8 +10,6 @@ forever, so `restart: {intensity: …}` also limits these restarts.
 Called by core/fold.py.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 import msgspec

@@ -7,8 +7,6 @@ clock is in doubt (`Now.settles_at`), and queued runs whose time is in the futur
 Callers: `fire_triggers.py`, and `core/apply_decision.py` to update the history.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

@@ -12,8 +12,6 @@ become pending again (`draft.drop_starts`).
 Called by core/fold.py (`data_arrived`) and core/scheduling/fire_triggers.py (`fire`, `next_due`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 import msgspec

@@ -8,8 +8,6 @@ A late task stays late until a run succeeds. Deadlines use the wall clock, like 
 core/scheduling/fire_triggers.py for clock steps. Called by core/decide.py.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from headworks.core.draft import instances_of

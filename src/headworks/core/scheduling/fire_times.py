@@ -7,8 +7,6 @@ multiples of its period since the epoch. `spread` shifts all times by the same o
 Ranges are `(after, until]`, so the end of one, the schedule's cursor, is the start of the next.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from functools import lru_cache

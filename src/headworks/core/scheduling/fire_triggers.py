@@ -12,8 +12,6 @@ Called by core/decide.py. Read next: core/scheduling/fire_times.py (scheduled ti
 units), core/supervision/service_hours.py (windows), core/scheduling/data_triggers.py (records and files).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from itertools import groupby, islice

@@ -11,8 +11,6 @@ Called by core/scheduling/fire_triggers.py, core/scheduling/data_triggers.py, co
 core/supervision/supervise.py and core/fold.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

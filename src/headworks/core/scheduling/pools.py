@@ -11,8 +11,6 @@ Called by core/supervision/supervise.py (`has_turn`), core/draft.py (`update_poo
 (`rebuild_pools`). `system/views/pools.py` reports the state.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from typing import NamedTuple
 

@@ -10,8 +10,6 @@ Remote instances count like local ones (`core/cluster/remote_dependencies.py`).
 Called by core/supervision/supervise.py; core/apply_config.py builds the index.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from graphlib import TopologicalSorter
 

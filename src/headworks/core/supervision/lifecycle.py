@@ -13,8 +13,6 @@ assertion. The table is checked for completeness at import, and `diagram` render
 Called by `change_status` in core/draft.py.
 """
 
-from __future__ import annotations
-
 from headworks.model.state import Status
 
 _TABLE = """

@@ -6,8 +6,6 @@ Requests take precedence over triggers: overlap policies do not apply to them, a
 Called by core/fold.py (`requested`) and core/decide.py (`close_completed`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 

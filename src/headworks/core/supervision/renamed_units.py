@@ -8,8 +8,6 @@ Unrelated units do not wait for each other, because a drain can take hours.
 exited.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 

@@ -10,8 +10,6 @@ Jitter is derived from the run ID, so units that failed together restart at diff
 decisions. Called by core/supervision/supervise.py and core/fold.py.
 """
 
-from __future__ import annotations
-
 import zlib
 
 from msgspec import Struct

@@ -22,8 +22,6 @@ Called by core/supervision/supervise.py, core/apply_config.py (`begin`) and syst
 (`update_progress`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 

@@ -6,8 +6,6 @@ A run stays `starting` until nginx routes to it, so deployments, requests and de
 knowing about it. `system/proxy/` reports the events; `standby.py` covers the gap between two runs of an instance.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from headworks.core.draft import Draft, change_status, put_instance, record_event

@@ -7,8 +7,6 @@ system process was down still counts.
 Windows are defined in schedules/windows.py. Called by core/scheduling/fire_triggers.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 

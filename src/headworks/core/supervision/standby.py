@@ -9,8 +9,6 @@ A stateful service (`ServiceProxy.hold_s`) has no standby: it stops first, and t
 Only its name (`UnitSpec.standby_name`) marks a standby, and the ordinary rules of `supervise.py` run it.
 """
 
-from __future__ import annotations
-
 from headworks.core.draft import instances_of
 from headworks.core.releases.upgrade_waves import restarts
 from headworks.model.specs import UnitSpec

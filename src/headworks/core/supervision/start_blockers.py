@@ -10,8 +10,6 @@ with such input waits.
 Called by core/supervision/supervise.py. The API and `hw` explain a pause with `effect_of_pause`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from headworks.core.scheduling.fire_times import instants

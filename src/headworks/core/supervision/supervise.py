@@ -7,8 +7,6 @@ be the previous one (core/supervision/rollout.py).
 Called by core/decide.py for each instance that has changed or whose timer has expired.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -6,8 +6,6 @@ A request runs for one time slice. If it is unfinished, the response has `pendin
 it. A long scan therefore neither times out nor blocks other viewers, and stops when nobody waits for it.
 """
 
-from __future__ import annotations
-
 import gc
 import re
 import sys

@@ -1,7 +1,5 @@
 """Reads the points of a Parquet archive: only the selected columns, of the row groups with the period and keys."""
 
-from __future__ import annotations
-
 from array import array
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

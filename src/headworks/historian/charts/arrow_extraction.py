@@ -1,7 +1,5 @@
 """The fast path of `extraction.py`, for numeric columns of an archive: no row becomes a Python object. Pure."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Sequence
 from math import nan

@@ -1,7 +1,5 @@
 """Reduces the states of a boolean or a text to a few bands for each interval of a chart. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from typing import NamedTuple

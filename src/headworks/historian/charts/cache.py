@@ -1,7 +1,5 @@
 """Keeps the points of recently read chunks and files, so that an update or a zoom decodes few records."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import NamedTuple
 

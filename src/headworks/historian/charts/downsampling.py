@@ -3,8 +3,6 @@
 The extent of the data is unknown until the end, so the intervals start small and are merged as it grows.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import filterfalse

@@ -1,7 +1,5 @@
 """Turns the columns of some records into time series. Pure."""
 
-from __future__ import annotations
-
 import re
 from array import array
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Opens the history of a topic on this node for `history/series/reader.py`: its archive, its rest, and its validity."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress

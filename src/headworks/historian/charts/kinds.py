@@ -1,7 +1,5 @@
 """The kinds of requests that the chart process answers besides charts."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 # Each class is imported at its first request, and takes the home.

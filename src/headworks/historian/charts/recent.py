@@ -3,8 +3,6 @@
 Chunks are cached by their content, so an update or a zoom decodes few records.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """Computes reports and exports in time slices. `console/reports.py` limits their number and cancels abandoned ones."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import time

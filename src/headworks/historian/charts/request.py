@@ -1,7 +1,5 @@
 """The parameters of a chart, and their limits. Times are Unix seconds."""
 
-from __future__ import annotations
-
 import re
 from math import ceil, floor
 from typing import Annotated

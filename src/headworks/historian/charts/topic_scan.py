@@ -1,7 +1,5 @@
 """Reads the points of a topic. Chunks are cached by their content, so an update or a zoom decodes few records."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import tzinfo

@@ -3,8 +3,6 @@
 Read first: `history/series/reader.py`. The statistics equal those of a report whose only period is the chart's range.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf, isnan
 from typing import Any

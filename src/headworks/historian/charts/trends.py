@@ -1,7 +1,5 @@
 """Answers the requests for charts of signals: a list from any topics, or those that a selection matches."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from math import inf

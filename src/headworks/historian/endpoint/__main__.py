@@ -1,7 +1,5 @@
 """The endpoint's process: `python -m headworks.historian.endpoint HOME SETTINGS ZONE`. Safe to kill at any time."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Decides who may query. The password is an access token, and the user name is ignored."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

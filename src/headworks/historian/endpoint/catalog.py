@@ -1,7 +1,5 @@
 """Creates those of PostgreSQL's system tables and functions that a query uses, as `catalog.sql` declares them."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

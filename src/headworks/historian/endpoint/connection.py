@@ -1,7 +1,5 @@
 """Serves a client that has logged in: the simple and the extended query protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Awaitable, Callable, Iterator

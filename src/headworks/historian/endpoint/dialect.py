@@ -1,7 +1,5 @@
 """Rewrites the syntax tree of a client's query into one that `hw query` could run."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

@@ -4,8 +4,6 @@ A result is spooled before its first row is sent. A failure therefore returns no
 worker nor a lock on an archive. A worker that is interrupted for any reason is killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import shutil

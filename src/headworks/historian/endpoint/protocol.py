@@ -1,7 +1,5 @@
 """The messages of PostgreSQL's frontend/backend protocol, version 3.0. Pure."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 

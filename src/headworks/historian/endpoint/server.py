@@ -1,7 +1,5 @@
 """Accepts connections, and takes each through TLS and the login."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import socket

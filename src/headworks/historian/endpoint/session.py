@@ -3,8 +3,6 @@
 Transactions are accepted because drivers open them, but each statement reads the history as it is then.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

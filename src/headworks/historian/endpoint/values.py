@@ -1,7 +1,5 @@
 """PostgreSQL's types: encodes results from DuckDB's text form, and decodes parameters into it. Pure."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A worker: `python -m headworks.historian.endpoint.worker HOME SCRATCH` runs the jobs on stdin until it closes."""
 
-from __future__ import annotations
-
 import os
 import struct
 import sys

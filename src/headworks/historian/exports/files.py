@@ -1,7 +1,5 @@
 """An export as the body of the console's response: a CSV file or a workbook, without secrets and of a limited size."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Generator, Iterator, Mapping
 from datetime import datetime

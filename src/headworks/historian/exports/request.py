@@ -1,7 +1,5 @@
 """The parameters of an export, their limits, and the boundaries of its intervals. Pure. Times are in milliseconds."""
 
-from __future__ import annotations
-
 import re
 from array import array
 from collections.abc import Sequence

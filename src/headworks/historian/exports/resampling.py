@@ -4,8 +4,6 @@ The results are doubles, with NaN where nothing is valid. A text is represented 
 A reading holds its value for as long as it is valid, as in reports, so their means, minima and maxima agree.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import Counter

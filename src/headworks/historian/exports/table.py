@@ -4,8 +4,6 @@ The steps are generators, so that the console's chart process can interleave req
 other, a day at a time. They hold no lock on the archive, and start again if a file is merged meanwhile.
 """
 
-from __future__ import annotations
-
 import time
 from array import array
 from bisect import bisect_right

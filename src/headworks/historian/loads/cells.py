@@ -3,8 +3,6 @@
 Arrow parses regular CSV. From the first irregular chunk on, the row-wise parser takes over, with its error messages.
 """
 
-from __future__ import annotations
-
 import io
 import os
 from collections import deque

@@ -1,7 +1,5 @@
 """Gives the rows of an export their instants, also in the hours that the clocks skip or repeat."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

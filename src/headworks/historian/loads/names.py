@@ -1,7 +1,5 @@
 """Reads the list of new names that `--names` gives to a load or a correction."""
 
-from __future__ import annotations
-
 from typing import IO, NamedTuple
 
 from headworks.connector_api.lists.sheets import WORKBOOK, read_sheet

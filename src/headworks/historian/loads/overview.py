@@ -1,7 +1,5 @@
 """The coverage and the changes of a topic's history, for `hw topic history`."""
 
-from __future__ import annotations
-
 from headworks.client import Answer, Client
 from headworks.history.archives import required_archive
 from headworks.history.coverage import Gap

@@ -1,7 +1,5 @@
 """Rates the rows of an export by its quality column."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Turns exported files into tables of readings, with the columns `key`, `time` and their fields."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Runs a load or correction of a topic's history on this node. Implemented in `history/changes/`."""
 
-from __future__ import annotations
-
 import math
 import shlex
 import time

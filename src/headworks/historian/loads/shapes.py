@@ -4,8 +4,6 @@ A signal is named by a column's title, or by the cells of `--signal-column`. A p
 that name. Whatever the layout, the result is frames: rows with a key, and the raw cells of some fields.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Tells the keys that have only text, such as a recipe's name, from those that have numbers in the same field."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Finds the columns that have the time of an export's rows, by their titles or else by their cells."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Sequence

@@ -3,8 +3,6 @@
 Arrow and DuckDB parse the usual formats on days without a clock change, and the reader the rest.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from functools import lru_cache

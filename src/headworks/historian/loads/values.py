@@ -4,8 +4,6 @@ A `Column` chooses the type from the first cells, and a later cell that does not
 converted by Arrow, and other cells by the column, once for each distinct value.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from contextlib import suppress

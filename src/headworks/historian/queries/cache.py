@@ -6,8 +6,6 @@ damaged one is a miss. Only one query at a time writes, which keeps the size bou
 The system process deletes old entries, and all of them when the disk is filling: `system/cleanup/query_cache.py`.
 """
 
-from __future__ import annotations
-
 import os
 import zlib
 from contextlib import suppress

@@ -11,8 +11,6 @@ The inferred type of an omitted column can then be outdated, so that column must
 the omitted columns, and a query that needs one of them replaces the entry with a complete one.
 """
 
-from __future__ import annotations
-
 import gc
 import hashlib
 import os

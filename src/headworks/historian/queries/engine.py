@@ -1,7 +1,5 @@
 """Runs one SELECT statement in DuckDB, with a view for each table that it uses. No extension is ever downloaded."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -4,8 +4,6 @@ DuckDB's `memory_limit` covers only its working memory: `repeat(key, 100000000)`
 operating system limits the whole process, and an allocation that fails becomes an error of the query.
 """
 
-from __future__ import annotations
-
 import _thread
 import os
 import shutil

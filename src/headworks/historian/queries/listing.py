@@ -1,7 +1,5 @@
 """Lists the tables of a platform and their columns, for tools that browse them."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from pathlib import Path

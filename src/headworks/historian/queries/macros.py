@@ -1,7 +1,5 @@
 """PostgreSQL's date functions that reporting tools generate and DuckDB lacks, as rewrites of the syntax tree."""
 
-from __future__ import annotations
-
 import json
 import re
 from copy import deepcopy

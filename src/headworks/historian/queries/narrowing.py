@@ -8,8 +8,6 @@ The `time` and `key` of a table are followed through aliases, subqueries, common
 subquery had a LIMIT or a window function, so these end the trail. Anything that is not recognized is read in full.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress

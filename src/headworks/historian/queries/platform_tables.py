@@ -3,8 +3,6 @@
 Their columns are fixed, and the platform has redacted their secrets.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ The secrets never become part of a view or a table, where the query could read t
 is replaced with a redacted copy.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence, Set
 from pathlib import Path

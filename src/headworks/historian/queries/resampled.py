@@ -5,8 +5,6 @@ call is evaluated beforehand, and replaced with a table. Its arguments and range
 it needs nothing from the command line.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

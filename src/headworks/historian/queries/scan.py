@@ -1,7 +1,5 @@
 """The records and columns that a statement needs, and helpers for its syntax tree. Read next: `narrowing.py`."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence

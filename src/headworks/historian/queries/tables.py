@@ -1,7 +1,5 @@
 """Resolves the table names of a query, and provides each table as local Parquet files."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Runs a query in the platform's time zone. In version 1 it runs in UTC, and a use of the calendar gets a warning."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

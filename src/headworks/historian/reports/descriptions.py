@@ -1,7 +1,5 @@
 """The definition of a report in words, so that the reader of a workbook can check its numbers. Pure."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from datetime import date

@@ -1,7 +1,5 @@
 """The values and times of a report as people read them, in a terminal, a mail or a workbook. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from datetime import time

@@ -1,7 +1,5 @@
 """A report as a file. CSV and JSON have all columns, and all digits."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache

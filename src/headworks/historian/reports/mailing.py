@@ -1,7 +1,5 @@
 """Mails a report: its summary as text and HTML, with the workbook attached."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.config.outbound import read_outbound

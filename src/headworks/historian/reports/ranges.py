@@ -1,7 +1,5 @@
 """Turns the options of a request into a report's periods. Pure."""
 
-from __future__ import annotations
-
 from datetime import time
 
 import msgspec

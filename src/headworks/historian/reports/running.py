@@ -4,8 +4,6 @@ The steps are generators that yield their progress, so that the console's chart 
 hold no lock on the archive, and start again if a file is merged meanwhile.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import Callable, Generator

@@ -1,7 +1,5 @@
 """A report as the body of the console's response: without secrets, and of a limited size."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import msgspec

@@ -3,8 +3,6 @@
 `summary_sheet.py` and `summary_mail.py` lay it out.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from datetime import datetime

@@ -4,8 +4,6 @@ Mail programs drop style sheets, scripts and SVG, and many block images. So ever
 and the bars of the chart are coloured cells.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from html import escape

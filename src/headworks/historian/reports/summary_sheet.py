@@ -1,7 +1,5 @@
 """Lays out a report's summary as a sheet, with a chart that the spreadsheet program draws."""
 
-from __future__ import annotations
-
 import math
 from functools import cache
 from typing import Any

@@ -3,8 +3,6 @@
 Programs read the sheets by position, so the cells come first. The summary is the active sheet, which people see first.
 """
 
-from __future__ import annotations
-
 import io
 import math
 from collections.abc import Iterator

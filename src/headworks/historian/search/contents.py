@@ -4,8 +4,6 @@ A footer has the columns of a file, but not which keys use them. So each file is
 the query cache while the file has the same size and modification time. Most days have the same content.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import defaultdict
 from collections.abc import Generator, Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Each request continues the pending work for one time slice, and searches what is known by then.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping

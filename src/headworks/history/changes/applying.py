@@ -3,8 +3,6 @@
 Files lose the removed rows in place. Added rows become merged days, together with the day's smaller files.
 """
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ correctly. Only `--retype` may alter a value for that. A column with strings in 
 both types, and expressions see it as a string, as queries do.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress

@@ -4,8 +4,6 @@ The rewrite lock excludes merges, expiry and other changes throughout. The stage
 arrive meanwhile stay uncorrected.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable, Iterator

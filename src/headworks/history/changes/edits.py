@@ -1,7 +1,5 @@
 """The corrections of `hw topic correct`. Each computes the rows to remove and to add."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections import defaultdict

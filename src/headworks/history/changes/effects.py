@@ -1,7 +1,5 @@
 """Summarizes the rows that a change removes and adds, so that a preview reveals a wrong scale or selection."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Adds past readings to a history."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Finds the periods whose readings a correction gives another key or time. Read next: `signals/moves.py`."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby, pairwise, zip_longest

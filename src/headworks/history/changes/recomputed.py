@@ -3,8 +3,6 @@
 The new rows go to `PREFIX+recomputed-NUMBER.parquet`. A file ends with its day, so that retention can delete it.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager

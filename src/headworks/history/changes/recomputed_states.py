@@ -5,8 +5,6 @@ increase. So the states in the recomputed period are replaced. An earlier one ca
 that follows it has changed. The signal then has no value until that reading.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 

@@ -7,8 +7,6 @@ An invalid reading is a null that `INVALID_HEADER` lists. It is added to the sto
 value only with `replace`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 

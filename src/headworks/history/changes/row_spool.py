@@ -1,7 +1,5 @@
 """Rows in a temporary file, in numbered parts such as days."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from array import array

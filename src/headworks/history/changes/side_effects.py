@@ -3,8 +3,6 @@
 It is named after the day of the change, and so expires no earlier than any of its rows.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Prepares new and rewritten files of an archive, and commits them with their lineages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

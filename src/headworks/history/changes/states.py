@@ -5,8 +5,6 @@ would count as an increase. The rows between two states have expired, so an olde
 newer one: the signal then has no value until its next reading.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 import msgspec

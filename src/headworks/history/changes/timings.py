@@ -4,8 +4,6 @@ The interval is the shortest gap that makes up a quarter of its gaps, provided t
 of it. So gaps of 15, 30, 15 and 30 minutes mean 15 minutes, and gaps of 7, 40, 3 and 95 minutes mean nothing.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Finds the records that a change would miss, because only the topic has them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks.errors import Refused

@@ -1,7 +1,5 @@
 """Reverts a load or correction: removes the rows that it added, and adds those that it removed."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections import defaultdict

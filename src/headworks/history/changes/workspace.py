@@ -1,7 +1,5 @@
 """Shows an edit the stored rows one day at a time, and collects the rows that it removes and adds."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing

@@ -5,8 +5,6 @@ bytes into bytes. The stage itself holds the locks and writes the files, so the 
 If the child fails for any reason, the stage calls the function itself, which also raises the proper error.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import pickle

@@ -1,7 +1,5 @@
 """The auxiliary files of an archive, for code that must run without pyarrow."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -5,8 +5,6 @@ the newer of the two. So a copy is consistent if `.PREFIX.last` is read first, a
 retention wait for the backup (`backup_locks`).
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Adds up the numeric columns of an archive, for the preview of a recompute."""
 
-from __future__ import annotations
-
 import pyarrow as pa
 import pyarrow.compute as pc
 

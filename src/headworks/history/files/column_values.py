@@ -5,8 +5,6 @@ Runs of similar records are decoded by column, and all others one by one, with t
 Read next: `parquet_columns.py`, which names the columns and chooses their types.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ The messages that a broker has queued during an outage all get the time at which
 pallets of 25 kg, are separate events.
 """
 
-from __future__ import annotations
-
 import pyarrow as pa
 
 from headworks.history.files.invalid_rows import has_header, header_member

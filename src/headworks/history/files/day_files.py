@@ -1,7 +1,5 @@
 """Writes the rows of one UTC day, sorted by key and time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 from pathlib import Path

@@ -8,8 +8,6 @@ infinity, -0.0 or one computed value such as 1/3 leaves it as it is.
 Only the file differs: `row_groups.py` and `file_index.py` return doubles, so the column's type never changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Selects the files that are due to expire or to be merged."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import takewhile

@@ -5,8 +5,6 @@ and noisy doubles with their bytes split into streams. A file has one encoding f
 by key, so its first rows say little about the others. They are therefore spooled, and some row groups are tried out.
 """
 
-from __future__ import annotations
-
 import tempfile
 from bisect import bisect_right
 from collections import Counter, defaultdict

@@ -3,8 +3,6 @@
 The remaining files do not reveal it, because late records can be older. Nor does `retention`, which can change.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from headworks.history.files.file_index import TIME_MIN

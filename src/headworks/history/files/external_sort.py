@@ -1,7 +1,5 @@
 """A stable sort of Arrow tables in bounded memory: sorted runs are spilled to files, and merged in large steps."""
 
-from __future__ import annotations
-
 import tempfile
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Encodes and decodes the contents of original files. Pure, so `arrow_calls.py` can run it in a child process."""
 
-from __future__ import annotations
-
 import io
 import pickle
 import sys

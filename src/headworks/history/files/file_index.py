@@ -4,8 +4,6 @@ The index is a cache of the footers, stored beside the files by whoever has read
 while its file has the same size and modification time, so archives of older versions and moved files need no care.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

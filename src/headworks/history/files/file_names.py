@@ -7,8 +7,6 @@
 Other writers of the same stage add a tag to the prefix (`connector_api/claims.py`).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from datetime import date, timedelta

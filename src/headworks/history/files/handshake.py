@@ -4,8 +4,6 @@ A command creates `.PREFIX.flush` to have the stage write its buffer. While it c
 `.PREFIX.pause`, and the stage writes no file. The stage then continues with the columns in the journal.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress

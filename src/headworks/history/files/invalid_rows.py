@@ -4,8 +4,6 @@ A column cannot tell a null from a missing field, so an invalid value leaves ano
 header that lists invalid fields, or the column of odd values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from functools import reduce

@@ -4,8 +4,6 @@ It is committed together with the files that they change. Readers never apply it
 has removed and added are in the directory `.PREFIX.correction-N`, for an undo, and expire with their days.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ A device that reports only changes may have sent its current value long ago. So 
 the last value of a key's field are added to a hidden file, as Parquet tables with their original columns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Original files prove that by their consecutive numbers and offsets. Merging deletes them, so it records the outcome.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Iterable
 from contextlib import suppress

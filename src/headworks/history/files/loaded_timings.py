@@ -4,8 +4,6 @@ Each field of a key has a few periods, and those with equal periods share an ent
 previous one, so years of daily loads need no more space than the first.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence

@@ -9,8 +9,6 @@ A busy day gets a file for each finished hour. These are joined when the day is 
 The stage runs this module as a process, which only prepares files, and commits them (`rewrite.py`).
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Separates a value such as "OVER" from the numbers or booleans of its field, which would otherwise become strings."""
 
-from __future__ import annotations
-
 from collections import Counter
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """The origin of a file: the topic that its rows are an unchanged copy of. A stage can be edited, but its files stay."""
 
-from __future__ import annotations
-
 lazy import pyarrow.parquet as pq
 
 from headworks.model.stage.specs import SHARED, StageSpec, is_topic, without_topic_options

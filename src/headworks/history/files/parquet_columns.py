@@ -7,8 +7,6 @@ string. Readers that merge the schemas of all files therefore never round a valu
 Read next: `column_values.py`, `model/records/field_types.py`, and `odd_values.py` for `version: 2`.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

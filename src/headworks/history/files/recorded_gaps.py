@@ -3,8 +3,6 @@
 So they are stored atomically with the position that causes them, and outlast merges, expiry and moved files.
 """
 
-from __future__ import annotations
-
 import msgspec
 lazy import pyarrow as pa
 

@@ -7,8 +7,6 @@ superseded ones deleted, after a crash by the next rewrite. Until then, readers 
 Readers hold a shared lock on the directory, and backups on `backup_locks`. Files change only while none is held.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Reads the rows of an archive's file, skipping the row groups outside a period or a set of keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any

@@ -3,8 +3,6 @@
 Missing fields return as null, and values have their column's type. Odd values return to their own field.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The keys of the series in archived rows. In a `per_node` topic, each also has the node that sent its readings."""
 
-from __future__ import annotations
-
 import pyarrow as pa
 import pyarrow.compute as pc
 

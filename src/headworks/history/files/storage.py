@@ -1,7 +1,5 @@
 """Lists, opens and deletes the finished files of a stage. Read next: `file_index.py`."""
 
-from __future__ import annotations
-
 import os
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path

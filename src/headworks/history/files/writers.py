@@ -1,7 +1,5 @@
 """The writers of an archive. A stage gets a new tag after a restore, and each further node has its own."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks.connector_api.claims import TAG

@@ -1,7 +1,5 @@
 """The totals of one measure for one group, with their coverage and notes. Pure."""
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence

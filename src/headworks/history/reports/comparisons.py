@@ -4,8 +4,6 @@ Times move on the local clock, so 10:00 is compared with 10:00 across a clock ch
 compared with as much of the earlier one.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from datetime import date, time, timedelta

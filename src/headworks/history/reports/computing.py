@@ -1,7 +1,5 @@
 """Computes one report for one range, and for the earlier ones with which it is compared."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Sequence
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Books the increases of one counter to cells. Pure. Read first: `series.py` and `counters.py`."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Callable, Sequence

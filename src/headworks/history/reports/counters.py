@@ -7,8 +7,6 @@ until then.
 `rollover` and `resets` only explain a fall. Every increase that is counted is compared with the pace (`pace.py`).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Each period of the key has a series of its own, which gets all runs but sees onl
 depend on the range, so a counter's step across a change is divided like one across midnight.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 

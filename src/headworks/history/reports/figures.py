@@ -4,8 +4,6 @@ A total is not the sum of rounded rows. The measures that read the history are a
 are evaluated again on the results. So the total of a ratio is the ratio of the totals.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Connects the keys of a report with their groups, and limits its size."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """Combines the kind of a signal with the settings of a measure. Pure. Read first: `signals/timelines.py`."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from headworks.model.history.reports import MeasureSpec

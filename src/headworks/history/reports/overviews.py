@@ -1,7 +1,5 @@
 """The tables of a report's summary: the total of all groups, and few enough periods for a chart. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ of three days are 5, 30000 and 6, the pace is 6, and a step above 60 is a leap. 
 a leap is 100 times its pace.
 """
 
-from __future__ import annotations
-
 from headworks.history.files.file_names import DAY_MS
 from headworks.model.signals.counters import LEAP_FACTOR, Pace
 

@@ -1,7 +1,5 @@
 """The boundaries of periods in a time zone, and the grid of cells of one request. Pure. Times are in milliseconds."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from copy import copy

@@ -6,8 +6,6 @@ for a bad record without the measure's fields, which the device may not have at 
 A row is *split* if it has only some of a measure's fields. The others may have arrived in another row.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ A counter's step across a boundary is divided by time. That is harmless if the s
 guess.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise

@@ -4,8 +4,6 @@ A cell must not depend on the requested range. So each key is resumed from its l
 old, and followed until its next reading if that matters. The list of each day's keys finds these cheaply.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from functools import reduce

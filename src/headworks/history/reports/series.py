@@ -9,8 +9,6 @@ Most runs are *ordinary*: good, on time, and in the slot of the previous reading
 these without the decisions of the general path, and with the same result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Runs a report's `sql` on its cells and its lists. The statement cannot open a file."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 

@@ -6,8 +6,6 @@ Each is valid until the next, and a counter rises plausibly. `series.py` handles
 A cache key covers the day's files and everything else that determines the runs, so nothing is ever invalidated.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from bisect import bisect_left, bisect_right

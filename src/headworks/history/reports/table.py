@@ -1,7 +1,5 @@
 """The result of a report, which every outlet formats."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, islice

@@ -1,7 +1,5 @@
 """Reads a history, and adds up the measures of each group for one range."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing
 from pathlib import Path

@@ -4,8 +4,6 @@ A cost is booked in cells that each have one price, and a peak in its intervals.
 and both are exact wherever the measure that they are based on is.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain

@@ -1,7 +1,5 @@
 """Extracts the readings of signals from archived rows. Pure. Numbers never become Python objects."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterator
 from itertools import pairwise

@@ -3,8 +3,6 @@
 Methods raise FileNotFoundError if a file has been merged or replaced meanwhile. Generators yield after each file.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds the value at a dotted path in the JSON of a record. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """The readings of a signal as columns, and the selection of signals. Pure."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Generator, Hashable, Iterable, Mapping, Sequence

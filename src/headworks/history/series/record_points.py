@@ -1,7 +1,5 @@
 """Extracts the readings of signals from records. Pure. `archive_points.py` does the same for their archived rows."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from math import nan

@@ -5,8 +5,6 @@ each reading is valid until the next, so that its totals need no further decisio
 signal, which can change after a summary is stored. So `segments.py` tests it for each request.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import compress, count, islice, pairwise

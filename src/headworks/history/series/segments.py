@@ -1,7 +1,5 @@
 """Decides for how long the readings of a signal were valid, as reports do. Pure. Read first: `signals/timelines.py`."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate, pairwise

@@ -1,7 +1,5 @@
 """Holds the readings that an archive lacks, which a topic has in any order. Many of them go to a temporary file."""
 
-from __future__ import annotations
-
 import tempfile
 from array import array
 from bisect import bisect_left

@@ -7,8 +7,6 @@ after a merge, a load or a correction, it is a miss, and so is a damaged file. I
     .headworks-index.STAGE+summaries/current         the digest of the files that `upkeep.py` has dealt with
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

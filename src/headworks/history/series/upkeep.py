@@ -4,8 +4,6 @@ The archive's stage runs this module as a process of low priority whenever `Summ
 may be killed at any point. Whatever it omits, a reader summarises when it is needed.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections import Counter

@@ -12,8 +12,6 @@ child group `keep`. Moving a process there requires write access to the common a
 Results depend on the caller's cgroup and user, so they are meaningful only in the system process.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

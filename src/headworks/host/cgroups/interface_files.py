@@ -1,7 +1,5 @@
 """Parses the kernel's cgroup interface files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

@@ -1,7 +1,5 @@
 """Creates and reads the cgroup of one run. The boot process moves the run into it before executing the program."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Mapping
 from pathlib import Path

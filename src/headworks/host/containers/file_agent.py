@@ -5,8 +5,6 @@ restore DIRECTORY                           applies and deletes the list of owne
 seed DIRECTORY PATH keep|own COMMAND…       fills a new volume from PATH in the image that COMMAND mounts
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -4,8 +4,6 @@ After a power cut, podman can list an image whose files are empty. An image ther
 a record, which is written after the image was verified and synced.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

@@ -5,8 +5,6 @@ hook adds routing rules that send those ports to slirp4netns, which connects to 
 All other loopback ports stay private to the container.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Handles files that a rootless container has given to subordinate IDs, by entering podman's user namespace."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

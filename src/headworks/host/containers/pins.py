@@ -3,8 +3,6 @@
 A release also has the digests in its specs. The specs of platform.yaml do not, so that `hw plan` needs no registry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

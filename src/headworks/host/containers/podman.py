@@ -1,7 +1,5 @@
 """Invokes podman and skopeo with a home's own storage, independent of the user's other containers."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

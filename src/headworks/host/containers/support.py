@@ -1,7 +1,5 @@
 """Checks whether this machine can run rootless containers, and prepares a service user for them."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ Limits set by a container or a service manager apply if they are below the machi
 """
 
 # ruff: noqa: TID251 (needs Linux)
-from __future__ import annotations
-
 import os
 import re
 import resource

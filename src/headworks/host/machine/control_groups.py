@@ -4,8 +4,6 @@ The process's cgroup and all its ancestors can have limits, in cgroup v1 or v2. 
 `compute.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache

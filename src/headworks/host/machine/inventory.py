@@ -1,7 +1,5 @@
 """Collects this machine's inventory with lscpu, lsblk and ip. A failing tool leaves its part empty, with a warning."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

@@ -4,8 +4,6 @@ A sample takes about a millisecond, or a few seconds if a file system hangs, so 
 `headworks/system/health/monitor.py` and evaluated in `headworks/core/health/`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ Uses netlink, because /sys shows the network namespace in which it was mounted, 
 """
 
 # ruff: noqa: TID251 (needs Linux)
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The readings and the inventory of Windows and macOS, which have no /proc."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NoReturn

@@ -4,8 +4,6 @@ A call to an unreachable network file system may hang forever, so each one that 
 its own thread. While that thread is blocked, the file system counts as unresponsive and is not queried again.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

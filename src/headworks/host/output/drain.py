@@ -11,8 +11,6 @@ position. Outside Linux, a file is continued in parts instead, which are read in
 Caller: `output.py`. Record format: `lines.py`.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections import defaultdict

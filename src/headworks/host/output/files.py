@@ -11,8 +11,6 @@ ended and its lines are in the journal. The middle part of the name is the creat
 the store is lost and run numbers restart. `drain.py` reads these files.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

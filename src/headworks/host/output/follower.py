@@ -7,8 +7,6 @@
 Offsets restart if a user deletes a log's files, so each deletion is checked. Existing lines: `reader.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

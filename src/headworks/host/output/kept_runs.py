@@ -6,8 +6,6 @@ The file `kept/12.jsonl` in an instance's directory marks run #12 and holds its 
 Written by `system/api/monitoring/disk.py` and read by `reader.py`.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Log levels. A line's severity is given by its first word such as `WARN` or `error`."""
 
-from __future__ import annotations
-
 import re
 
 from headworks.host.output.lines import without_colours

@@ -14,8 +14,6 @@ the time of arrival. Headers, all of them rare:
 Writer: `drain.py`. Reader: `reader.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial

@@ -24,8 +24,6 @@ the time. Instances with a steady trickle of output are polled in turn (`hwboot/
 requests their lines (`files.request_output`). The wait does not affect timestamps (`write_times.py`).
 """
 
-from __future__ import annotations
-
 import math
 import os
 import threading

@@ -4,8 +4,6 @@ A page is addressed by an offset in the instance's journal, so it costs the same
 until it has enough lines or its budget is spent, and reports where it stopped.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import chain

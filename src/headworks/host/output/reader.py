@@ -9,8 +9,6 @@ process is down, the newest lines may still be in the raw files; `LogQuery(unrea
 Record format: `lines.py`. Following new lines: `follower.py`.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 import os

@@ -4,8 +4,6 @@ still resolves to it: `db` is not `db-backup`.
 Read next: `headworks/names.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path

@@ -3,8 +3,6 @@
 Instances are searched in turn, under a time limit. A large search is thus paginated, and each response has a cursor.
 """
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ Punching a hole frees the space of consumed output while a program keeps appendi
 `stream_order.py` and `reader.py`. Outside Linux, raw files are split into parts instead, and have no holes.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 

@@ -9,8 +9,6 @@ The process exits when its stdin or stdout is closed. Started by `system/api/log
 `client/node_output.py`.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import time

@@ -7,8 +7,6 @@ only one of the files grew. A run that an older boot started, or that writes to 
 The position of a line is that of its end. Used by `drain.py` and `reader.py`.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from bisect import bisect_left

@@ -3,8 +3,6 @@
 The collector's write sets the file's mtime. Noting that costs a small fraction of a write to the journal.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 
 NOTES_MAX = 256

@@ -3,8 +3,6 @@
 A program writes to plain files, and the system process moves their lines into the journal shortly afterwards.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from pathlib import Path

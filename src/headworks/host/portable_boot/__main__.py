@@ -3,8 +3,6 @@
 Read next: `requests`, `runs`, `output_pipe`.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

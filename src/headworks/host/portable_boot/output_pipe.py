@@ -4,8 +4,6 @@ The system process deletes each part that it has read (`output/drain.py`), which
 Programs never wait for it: beyond the backlog limit, or on a full disk, output is dropped and a line reports that.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections import deque

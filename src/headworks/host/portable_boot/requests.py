@@ -1,7 +1,5 @@
 """The socket, the operations that `hwboot/operations.py` leaves open, and the ordered shutdown."""
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

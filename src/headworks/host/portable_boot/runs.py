@@ -3,8 +3,6 @@
 One thread for each child waits for its exit. Everything else happens in the loop's thread.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -6,8 +6,6 @@ A directory belongs to one platform, whose home is named in its `.headworks-home
 Used by `hw up` and `hw apply`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -6,8 +6,6 @@ is never decompressed beyond its limit, not even to seek to the next header.
 Used by `sources.py`. `entries.py` validates the entries.
 """
 
-from __future__ import annotations
-
 import errno
 import gzip
 import os

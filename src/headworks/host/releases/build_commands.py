@@ -6,8 +6,6 @@ are killed. They inherit the lock on the release directory (`folders.py`).
 Used by `operations/releases/preparation.py`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

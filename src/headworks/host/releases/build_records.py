@@ -10,8 +10,6 @@ stale (`defects.py`), and hold the inputs for a rebuild (`operations/releases/re
 A release without build commands has no record, and works anywhere.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Collection, Iterator

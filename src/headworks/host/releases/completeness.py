@@ -5,8 +5,6 @@ Neither a push nor `git archive` transfers their content, and a clone lacks it u
 Used by `operations/releases/preparation.py` and `cli/remote/checkout.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from pathlib import Path

@@ -7,8 +7,6 @@ a comparison with its digest. The checks therefore read only files that are neve
 Used by `system/processes/release_repair.py`, `operations/releases/`, `hw doctor`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator

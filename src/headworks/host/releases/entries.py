@@ -10,8 +10,6 @@ limit.
 Used by `sources.py`, with the entries that `archives.py` reads.
 """
 
-from __future__ import annotations
-
 import os
 import unicodedata
 from collections import deque

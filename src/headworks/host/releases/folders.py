@@ -21,8 +21,6 @@ The lock does not cover processes that close all inherited descriptors, as some 
 Used by `operations/releases/`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Finds the files in a source directory that Git ignores."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

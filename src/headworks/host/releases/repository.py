@@ -6,8 +6,6 @@ push. An empty hook is worse, because the push succeeds and deploys nothing.
 Used by `cli/commands/git_remote.py`, `system/processes/release_repair.py`, `hw doctor`.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator, Mapping

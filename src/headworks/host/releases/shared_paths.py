@@ -10,8 +10,6 @@ valid. A release is not pruned while it holds one.
 `reconcile` runs before each deployment, start, rebuild and pruning.
 """
 
-from __future__ import annotations
-
 import errno
 import filecmp
 import os

@@ -10,8 +10,6 @@ files.
 Written by `operations/releases/preparation.py` and served by `system/api/deployment/cluster_apps.py`.
 """
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 from pathlib import Path

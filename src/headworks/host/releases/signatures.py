@@ -11,8 +11,6 @@ between.
 Used by `operations/releases/deployment.py`, and by `operations/releases/fetching.py` on the other nodes.
 """
 
-from __future__ import annotations
-
 import base64
 import codecs
 import hashlib

@@ -6,8 +6,6 @@ derived. Version control data, caches and virtual environments, which are not re
 Used by `operations/releases/preparation.py`. Read next: `entries.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import stat

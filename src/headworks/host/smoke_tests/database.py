@@ -1,7 +1,5 @@
 """Reads a query from stdin, runs it, and prints the first value of the first row. Started by `query.py`."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import sys

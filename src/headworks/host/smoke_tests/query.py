@@ -6,8 +6,6 @@ count(*) > 0 from prices` or an operation that returns a boolean.
 Used by `host/probe.py`. The helpers are `database.py`, and `JmxQuery.class` on the machine's `java`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

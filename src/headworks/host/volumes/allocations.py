@@ -10,8 +10,6 @@ underneath. For a block volume, `mount` is a tmpfs and `data` a device node: the
 and `umount` fails while it is open.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Measures and expires the files of a volume, and finds the processes that use them."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Iterator

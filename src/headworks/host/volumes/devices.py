@@ -1,7 +1,5 @@
 """The storage behind sized volumes: a preallocated image on a loop device, or an LVM logical volume."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

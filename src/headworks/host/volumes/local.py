@@ -11,8 +11,6 @@ The volume `APP/UNIT.data` is the unit's data directory, `volumes/APP/UNIT`. `ho
 keeps its record. It stays usable until it is allocated, so neither a new `size` nor a restore stops a database.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

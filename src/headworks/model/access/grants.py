@@ -8,8 +8,6 @@ Records are immutable and IDs are never reused. Servers therefore agree by takin
 revocation always wins, regardless of order and clocks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ A *shared* secret has a version. A *local* one, such as a file that an operator 
 node. Versions are ordered only within a lineage, so unrelated secrets of the same name never overwrite each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 `system/alarms/alerts.py` collects the problems, and `core/alarms/alerts.py` decides when to raise and resolve alerts.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

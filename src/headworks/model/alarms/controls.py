@@ -4,8 +4,6 @@ Every node stores a copy, so they also apply while it is offline. `core/alarms/c
 `system/alarms/replication.py` exchanges them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase, translate

@@ -4,8 +4,6 @@ Each violation of a rule is an episode, so one alert can span several. Any other
 Read next: `core/alarms/episode_log.py`.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Annotated
 

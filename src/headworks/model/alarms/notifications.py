@@ -3,8 +3,6 @@
 The decisions are in `core/alarms/notifications.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Literal
 

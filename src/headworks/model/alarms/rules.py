@@ -3,8 +3,6 @@
 Read next: `config/building/alert_rules.py`, `stage/alarms/alert_rule.py`.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from typing import Annotated
 from urllib.parse import quote, unquote

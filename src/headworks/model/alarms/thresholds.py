@@ -3,8 +3,6 @@
 Only the comparison of a bare field with a number is a threshold. `outlet - inlet > 5` has two fields and no threshold.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase

@@ -3,8 +3,6 @@
 Every server records the alerts of the whole cluster, and those of edge nodes, which also record their own.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from headworks.model.events import is_shared_alert

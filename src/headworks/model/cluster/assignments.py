@@ -15,8 +15,6 @@ Other entries below `/app` are views of these: `system/cluster/apps/cluster_tree
 Read next: `core/cluster/` decides, `system/cluster/` writes.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from math import inf

@@ -5,8 +5,6 @@
 Read next: `core/cluster/edge_grants.py`.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from headworks.foundation.regexes import regex

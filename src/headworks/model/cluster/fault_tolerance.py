@@ -3,8 +3,6 @@
 The verdict uses only the responses to the current request, so it needs neither the cluster store nor a quorum.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Literal

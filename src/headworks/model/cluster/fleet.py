@@ -1,7 +1,5 @@
 """Fleet values: the check-ins that nodes write to the cluster store, and the canary label."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated
 

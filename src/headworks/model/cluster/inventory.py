@@ -1,7 +1,5 @@
 """The hardware, operating system and capabilities of a node, as shown by `hw node show`."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

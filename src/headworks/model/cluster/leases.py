@@ -8,8 +8,6 @@ The creation revision of the first entry is the unit's fencing token.
 Read next: `system/cluster/leases/unit_leases.py` writes them, and `core/cluster/leases.py` applies them on a node.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec import Struct

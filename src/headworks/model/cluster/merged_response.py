@@ -3,8 +3,6 @@
 `system/api/forwarding/all_nodes.py` queries the nodes. On a single-node platform, these fields are omitted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Self
 

@@ -3,8 +3,6 @@
 Read next: `system/cluster/edge/name_claim.py`.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from typing import Annotated
 

@@ -4,8 +4,6 @@ A unit declares eligible nodes with `node:` and its resource requests with `need
 computes the assignment of each node.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import msgspec

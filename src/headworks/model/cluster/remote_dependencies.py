@@ -11,8 +11,6 @@ Read next: `system/cluster/apps/awaited_units.py` writes and reads them, and `co
 applies them on a node.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Read next: `config/recipes/replication.py` creates definitions, and `system/replicas/` runs them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Literal
 

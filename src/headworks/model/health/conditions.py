@@ -11,8 +11,6 @@ the system process, each component must detect them again. Open alerts are store
 reported again within `alerts.after`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from enum import StrEnum
 from itertools import islice

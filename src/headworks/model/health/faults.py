@@ -1,7 +1,5 @@
 """The `faults` field of `hw status` and `hw why`: the conditions of the kinds `fault` and `incident`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

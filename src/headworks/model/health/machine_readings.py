@@ -4,8 +4,6 @@ Counters such as CPU time stay cumulative, and `core/health/` compares two readi
 listed in `Machine.unreadable` with the reason.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 

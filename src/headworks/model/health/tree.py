@@ -7,8 +7,6 @@ Read next: `machine_readings.py` for the measurements, `core/health/` for their 
 wiring.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum

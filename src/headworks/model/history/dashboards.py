@@ -1,7 +1,5 @@
 """The dashboards of the console. Pure. Read next: `config/building/dashboards.py`."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -4,8 +4,6 @@ It is not SQL, so that `hw validate` can check it, and so that an empty input al
 `greatest(main - sub, 0)` is 0 while the main meter is dead.
 """
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Callable, Iterator, Mapping

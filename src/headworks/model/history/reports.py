@@ -1,7 +1,5 @@
 """The definitions of reports. Pure. Read next: `config/building/reports.py`, and `history/reports/` for their cells."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import date

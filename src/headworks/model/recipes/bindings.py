@@ -4,8 +4,6 @@ Both translations are idempotent. They run when a file is loaded, and again when
 deployed apps (`core/releases/deployed_apps.py`), because either side can change without the other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Provisioned services and their clients, as stored in `UnitSpec`. Read next: `bindings.py`."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import Annotated

@@ -15,8 +15,6 @@ Record values stay JSON, in the notation of PostgreSQL's `row_to_json`:
 Read next: `records/typed_records.py`, which carries the types with each record.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import struct

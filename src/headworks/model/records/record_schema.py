@@ -11,8 +11,6 @@ Producers may keep writing older versions that readers convert. The broker's sch
 strings under a custom keyword, and each record is validated against the version that it declares.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cached_property, lru_cache

@@ -3,8 +3,6 @@
 Read next: `field_types.py`.
 """
 
-from __future__ import annotations
-
 import json
 from functools import lru_cache
 from typing import Any

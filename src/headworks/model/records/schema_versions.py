@@ -12,8 +12,6 @@ converters has its major version.
 Used by readers (`records/conversion.py`), and by the broker, which accepts what readers can convert.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import TypeVar

@@ -4,8 +4,6 @@ Only `hw schema-registry` can resolve an ID, but a JSON object or array is reada
 put the ID in a header instead.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 HEAD = 5

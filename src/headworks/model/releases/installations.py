@@ -1,7 +1,5 @@
 """The settings that distinguish the installations of one source. Read next: `config/installation.py`."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -7,8 +7,6 @@
 The start of a span is the rollback point of its release. Read next: `stage/releases/`, which keeps the journal.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from collections.abc import Iterable

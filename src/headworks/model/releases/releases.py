@@ -7,8 +7,6 @@ number; its name labels the directory. An app is either deployed or declared in 
 `core/releases/upgrade_waves.py` combines them, and `core/releases/upgrades.py` decides the next step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal
 

@@ -4,8 +4,6 @@ This is derived from the instances and never stored, so a crash cannot make the 
 maintains and uses it.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 Place = tuple[float, str]  # when an instance began to wait (steady), and its name

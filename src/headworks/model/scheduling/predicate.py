@@ -15,8 +15,6 @@ on its own is true unless it is null, false, 0 or empty.
 config/schema/data_triggers.py validates expressions, and system/scheduling/topic_records.py evaluates them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from functools import lru_cache

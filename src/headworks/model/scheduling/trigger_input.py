@@ -11,8 +11,6 @@ run receives the content when it starts (system/scheduling/input_watcher.py).
 Read next: core/scheduling/data_triggers.py.
 """
 
-from __future__ import annotations
-
 from itertools import groupby
 from typing import Protocol
 

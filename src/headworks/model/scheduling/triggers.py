@@ -4,8 +4,6 @@ Read next: `core/scheduling/fire_times.py` computes the occurrences of a schedul
 `core/scheduling/fire_triggers.py` decides what to do with each.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Literal
 

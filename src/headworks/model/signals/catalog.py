@@ -3,8 +3,6 @@
 Read next: `signals/catalog.py`.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, TypeVar
 
 import msgspec

@@ -9,8 +9,6 @@ Reports judge a step with the same `Pace` and tests, but in hindsight.
 Read next: `records/sql/counters.py` and `history/reports/counters.py`.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from enum import Enum, auto
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Read next: `signals/current_values.py`, which builds it, and `stage/alarms/current_values.py`.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -11,8 +11,6 @@ may refuse that form, and the stage returns to the first.
 Read next: `stage/signals/feed.py` and `signals/table.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, repeat
 from operator import attrgetter

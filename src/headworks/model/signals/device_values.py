@@ -1,7 +1,5 @@
 """How the text in a reading is understood: numbers, placeholders and times. Shared by `fields`, SQL and targets."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The state of a device, and how conditions refer to devices. Pure. Read next: `headworks/signals/`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Literal
 from urllib.parse import quote, unquote

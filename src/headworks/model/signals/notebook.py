@@ -4,8 +4,6 @@ Every server has a copy. A change replaces a whole entry and raises its version,
 whatever the order of their exchanges. Read next: `system/signals/notebook.py`.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Mapping
 from hashlib import blake2b

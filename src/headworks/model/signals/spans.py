@@ -4,8 +4,6 @@ Read next: `signals/collection_log.py`, which records this, and `signals/timelin
 Times are Unix milliseconds on the clock of the source's node, like those of its records.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

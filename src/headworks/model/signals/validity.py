@@ -3,8 +3,6 @@
 These definitions are in `model/` because the SQL of stages needs them too.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

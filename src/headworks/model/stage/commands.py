@@ -1,7 +1,5 @@
 """The `hw stage` commands that must run on a certain node, in the form in which another node passes them on."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

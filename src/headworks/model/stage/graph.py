@@ -1,7 +1,5 @@
 """The graph that the topics of the platform form between stages. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from graphlib import CycleError, TopologicalSorter

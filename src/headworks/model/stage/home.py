@@ -1,7 +1,5 @@
 """The facts about its home and addresses that identify the positions of a stage. See `system/stage/history.py`."""
 
-from __future__ import annotations
-
 import posixpath
 from typing import Literal
 

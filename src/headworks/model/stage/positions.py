@@ -1,7 +1,5 @@
 """The position of a stage in its source, which targets store with the records."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 WINDOW = "/"  # separates the window state in a position's note

@@ -1,7 +1,5 @@
 """The outcome of each record that a stage receives. Pure. Read next: `stage/delivery.py`, which counts them."""
 
-from __future__ import annotations
-
 from operator import add
 from typing import Literal
 

@@ -10,8 +10,6 @@
 Read next: `headworks/connectors/`, which parses addresses; `headworks/stage/`, which moves the records.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Annotated, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """The container of a unit with `image:`, and the syntax of image references."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, NamedTuple
 

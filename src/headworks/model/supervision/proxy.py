@@ -1,7 +1,5 @@
 """Types for services with `proxy:`, whose runs listen on private ports behind nginx (`system/proxy/`)."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """The memory, CPU and process limits of a run, and its usage as counted by its cgroup."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 CPU_PERIOD_S = 0.1  # the kernel grants the CPU quota once per period

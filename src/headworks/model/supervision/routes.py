@@ -1,7 +1,5 @@
 """The HTTP routes that `proxy:` and `publish:` expand to. `nodes/virtual_hosts.py` renders them for nginx."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

@@ -4,8 +4,6 @@ Both use these functions, so a page shows the same result as `curl`. The system 
 The console caches them for all open pages (`console/changes.py`), so that pages need not poll the platform.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import cached_property
 from typing import Any, Literal, TypeVar

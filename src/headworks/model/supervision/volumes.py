@@ -3,8 +3,6 @@
 `volumes:` declares `APP/NAME`. `data: {size: …}` expands to `APP/UNIT.data`, whose path is the unit's `${data_dir}`.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

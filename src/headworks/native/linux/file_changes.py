@@ -1,7 +1,5 @@
 """A ctypes binding for inotify, which the standard library lacks."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

@@ -1,7 +1,5 @@
 """Process information from /proc. The Linux boot process has its own implementation in `hwboot/proc.py`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

@@ -3,8 +3,6 @@
 After the peer closes its socket, the kernel still lists the connection, but with owner root and inode 0.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

@@ -1,7 +1,5 @@
 """Advisory locks with flock."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import sys

@@ -1,7 +1,5 @@
 """Process trees without cgroups or a subreaper: members are found by their session, ancestry and environment."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

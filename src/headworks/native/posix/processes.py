@@ -1,7 +1,5 @@
 """The status of a process on a Unix system without /proc."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Finding and starting programs on Linux and macOS. `subprocess` is imported late, since most commands start none."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """launchd jobs. Root installs a daemon, which starts at boot; other users install an agent, which starts at login."""
 
-from __future__ import annotations
-
 import os
 import plistlib
 import subprocess

@@ -1,7 +1,5 @@
 """Searches the sockets of each process, because macOS shows its table of connections only to root."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from typing import Any

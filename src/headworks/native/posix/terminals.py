@@ -1,7 +1,5 @@
 """Terminals and standard streams on POSIX systems."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -3,8 +3,6 @@
 Most programs parse their line like the C runtime. cmd.exe does not, and it also runs every batch file.
 """
 
-from __future__ import annotations
-
 import errno
 import ntpath
 import re

@@ -1,7 +1,5 @@
 """A selector loop for any number of sockets, which serves the pipes of subprocesses from threads."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 import subprocess

@@ -1,7 +1,5 @@
 """Reads the owners and access control lists of files, and the accounts that they name. SIDs are strings."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Advisory locks with LockFileEx."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import msvcrt

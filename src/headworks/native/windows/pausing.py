@@ -1,7 +1,5 @@
 """Suspended processes on Windows."""
 
-from __future__ import annotations
-
 import ctypes
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Restricts a directory by an ACL that everything in it inherits."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

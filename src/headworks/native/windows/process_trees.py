@@ -1,7 +1,5 @@
 """Process trees on Windows: a Job Object, stopped by stop requests (`signals`) or Ctrl-Break."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence

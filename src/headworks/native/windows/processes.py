@@ -1,7 +1,5 @@
 """The status of a process on Windows. psutil would list all processes for each parent and state."""
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from contextlib import suppress

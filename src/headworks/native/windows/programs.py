@@ -1,7 +1,5 @@
 """Finding and starting programs on Windows, where a process group is a Job Object."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

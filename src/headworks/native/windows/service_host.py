@@ -3,8 +3,6 @@
 The arguments are NAME LOG PID_FILE PROGRAM... It runs outside the virtual environment, so it cannot use pywin32.
 """
 
-from __future__ import annotations
-
 import ctypes
 import itertools
 import os

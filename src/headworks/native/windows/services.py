@@ -4,8 +4,6 @@ A service runs as the platform's user. As LocalSystem, it would give that user's
 A virtual account would be locked out of the private directories that the user's commands create in the home.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

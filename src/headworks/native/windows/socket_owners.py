@@ -1,7 +1,5 @@
 """Finds a socket's process in the TCP table, and compares its access token with ours."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import socket

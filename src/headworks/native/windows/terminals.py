@@ -1,7 +1,5 @@
 """The console and standard streams on Windows."""
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import errno

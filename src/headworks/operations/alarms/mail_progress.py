@@ -3,8 +3,6 @@
 They are stored in the unit's reports (docs/contributors/formats/unit-data.md).
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Reads and validates the destination options of `hw alert mail` and `hw alert webhook`."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 `system/runs/run_input.py` writes the records, and `notifications/message.py` formats them.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import time

@@ -1,7 +1,5 @@
 """Appends entries to a backup archive and collects their checksums. Read next: `writing.py`, for the format."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Writes a backup to a file or a stream. Read next: `writing.py`."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import tarfile

@@ -4,8 +4,6 @@ A restore never writes outside the home, so `/srv/plant/platform.yaml` is restor
 `runtime/restored/config/srv/plant/platform.yaml`, and `hw restore` prints the command that copies it back.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

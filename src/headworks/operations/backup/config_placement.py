@@ -3,8 +3,6 @@
 They return to their original paths, or to another directory. Read next: `config_files.py`, `platform_directory.py`.
 """
 
-from __future__ import annotations
-
 import filecmp
 import os
 import shutil

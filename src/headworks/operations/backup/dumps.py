@@ -3,8 +3,6 @@
 Dumps are taken after the instant of the topics, so a restored consumer may see records again but never skips any.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """The parts of apps and volumes that a backup skips on purpose, and the data that is out of its reach."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Nothing that exists is replaced. Topics need a client, and are imported by `topics/restored_topic.py`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

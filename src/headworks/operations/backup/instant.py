@@ -8,8 +8,6 @@ of an open transaction. The result is what a crash at that instant would have le
 A guard process resumes the paused processes if this one is killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

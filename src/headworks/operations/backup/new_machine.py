@@ -1,7 +1,5 @@
 """Adapts a restored home to its machine: server programs and data formats."""
 
-from __future__ import annotations
-
 import os
 import platform
 from collections.abc import Callable

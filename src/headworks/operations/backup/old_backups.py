@@ -6,8 +6,6 @@ and the newest complete backup is kept regardless of age. Ages and order follow 
 may have been wrong when a name was chosen.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Holds the files of an archive that a stage may replace during a backup. See `history/files/backup_listing.py`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.history.files.backup_listing import consistent_names

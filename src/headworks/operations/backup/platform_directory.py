@@ -4,8 +4,6 @@ A restore puts them into `DIRECTORY` in the home, from where `config_placement.p
 `operations/offsite/cut_archive.py`.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Collection, Iterator

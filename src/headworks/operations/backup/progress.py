@@ -1,7 +1,5 @@
 """Prints the progress of a backup or restore at intervals, so that a short one prints nothing."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Makes room for a restore in a home that exists, such as that of a server which `boot.sh` has set up."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

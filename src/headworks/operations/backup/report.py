@@ -1,7 +1,5 @@
 """The report of a backup: which data it lacks. It is stored in the archive, and `hw restore` prints it again."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -8,8 +8,6 @@ Archive paths and links cannot escape the home: no entry is written through a li
 Read next: `writing.py`, for the format.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Scratch directories for backups and restores. Those of a killed command are deleted by the next one."""
 
-from __future__ import annotations
-
 import glob
 import os
 import shutil

@@ -4,8 +4,6 @@ Process state is excluded: sockets, pipes, PID files, locks and boot's run recor
 would after a power failure, with its data but none of its processes.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

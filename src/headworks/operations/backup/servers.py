@@ -7,8 +7,6 @@ of the others describe one instant. With several such servers, their clients are
 A server that cannot take part is left to `dumps.py`, which reports the time of its dump.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import stat

@@ -3,8 +3,6 @@
 docs/contributors/recipes.md specifies the protocol, and `recipes/postgresql/snapshot.sh` implements it.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Reports the files and directories that stages write outside the directories of a backup."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator
 from pathlib import Path

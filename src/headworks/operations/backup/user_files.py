@@ -8,8 +8,6 @@ Files that a container has given to subordinate IDs are saved as the platform's 
 next container that mounts them applies that list, so they can be restored on a machine with other subordinate IDs.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

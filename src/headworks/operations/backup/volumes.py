@@ -1,7 +1,5 @@
 """Decides which named volumes a backup skips. `user_files.py` copies the others, including orphans."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.home import Layout

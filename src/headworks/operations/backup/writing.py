@@ -8,8 +8,6 @@
 Read next: `archive_file.py`, which calls this, and `restoring.py`.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import stat

@@ -7,8 +7,6 @@ a test that causes the real fault.
 `catalog.py` collects the checks from the other modules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Lists and runs the checks of `hw doctor`."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from headworks.client import Answer

@@ -1,7 +1,5 @@
 """Checks that read the platform's list of conditions (`model/health/conditions.py`)."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """Checks of the files in a home: permissions, integrity and free space."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Checks for damage that a power cut or an operating system upgrade does to an installation."""
 
-from __future__ import annotations
-
 import site
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks of the platform's surroundings: time zones, and the environment inherited from `hw up`."""
 
-from __future__ import annotations
-
 import importlib
 import locale
 import os

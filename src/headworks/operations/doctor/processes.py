@@ -1,7 +1,5 @@
 """Checks of the boot process, the system process and their descendants."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

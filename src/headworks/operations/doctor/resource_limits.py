@@ -2,8 +2,6 @@
 
 # ruff: noqa: TID251 (needs Linux)
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterator
 

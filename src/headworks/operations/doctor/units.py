@@ -1,7 +1,5 @@
 """Checks for problems that keep units from starting or working."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """The URL of `hw init --from`, and its form in the configuration. Messages never quote its password."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection

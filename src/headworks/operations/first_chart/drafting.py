@@ -3,8 +3,6 @@
 The readings come from the drafted stages, not from the discovery, so they show what the platform will store.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

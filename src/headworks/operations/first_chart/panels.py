@@ -1,7 +1,5 @@
 """Chooses the charts of a first dashboard, and the signal of a first rule, from the first readings. Pure."""
 
-from __future__ import annotations
-
 import glob
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest

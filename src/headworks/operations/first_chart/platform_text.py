@@ -1,7 +1,5 @@
 """The commented platform.yaml of `hw init --from`. Pure."""
 
-from __future__ import annotations
-
 import glob
 import math
 import re

@@ -1,7 +1,5 @@
 """The `tags` of a new stage: a list written from discovered points, or the user's own."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -6,8 +6,6 @@ Without a quorum the ensemble serves no reads, so `SCRIPT standalone PORT` serve
 data instead. Pinned recipes contain this command line; keep it compatible.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -3,8 +3,6 @@
 The first step is derived from the service definitions and the store's location, so any server can resume the procedure.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

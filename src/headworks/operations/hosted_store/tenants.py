@@ -4,8 +4,6 @@ The members restart with the new address, and wait for their keys. These are cop
 expired on the old ensemble, so the two ensembles never have a leader at the same time.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from base64 import b64decode, b64encode

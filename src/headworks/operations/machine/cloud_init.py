@@ -4,8 +4,6 @@ User data is too small for Headworks itself, so it carries `nodes/bootstrap.py`,
 this node. Their checksum is computed here rather than by the platform: the new machine runs them as root.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import textwrap

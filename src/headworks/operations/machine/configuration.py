@@ -4,8 +4,6 @@ Even a dry run executes the file, and pyinfra also loads its settings, `group_da
 root runs it only if no other user can modify anything there. Nothing is read from a platform's home.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

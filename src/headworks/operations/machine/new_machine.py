@@ -10,8 +10,6 @@ changes nothing here.
 Called by `cli/commands/node.py`.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

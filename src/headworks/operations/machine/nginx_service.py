@@ -4,8 +4,6 @@
 user, independently of the platform. The service from Debian's package is not modified.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from contextlib import suppress

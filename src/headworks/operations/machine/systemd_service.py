@@ -17,8 +17,6 @@ The settings in the unit file:
 * No sandboxing: all children would inherit it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@
 Read next: `kit.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

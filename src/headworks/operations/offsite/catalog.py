@@ -9,8 +9,6 @@ the next generation, and the highest generation owns the repository. Within a ge
 original.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, NamedTuple
 

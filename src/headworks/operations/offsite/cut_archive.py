@@ -5,8 +5,6 @@ may have grown, which a restore undoes. If it was replaced or deleted, it is cop
 that was opened at the instant. User files have no such guarantee, so recently modified ones are copied at once.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import tarfile

@@ -1,7 +1,5 @@
 """The restore drill: restores the latest complete backup with only the kit, checks it, and starts its servers."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Chooses an off-site backup, and restores it as a home."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

@@ -5,8 +5,6 @@ until they are revoked, so no interruption leaves the stored kit or the platform
 before it stores the secret. Each backup repeats that if necessary, which covers the changes made in other ways.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress

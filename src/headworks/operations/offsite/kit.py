@@ -4,8 +4,6 @@ In a cluster, each node has its own repository below the configured one, because
 it deletes backups.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Repairs and thins a repository from a trusted machine, for a platform that may only append to it."""
 
-from __future__ import annotations
-
 import math
 import os
 import time

@@ -1,7 +1,5 @@
 """Runs restic, version 0.14 or later. All methods raise Unavailable with its redacted error message."""
 
-from __future__ import annotations
-
 import copy
 import json
 import math

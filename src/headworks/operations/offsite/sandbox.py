@@ -9,8 +9,6 @@ sockets there.
 COMMAND runs in the server's context once it is ready, and writes to stdout. The reason for a failure is on stderr.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os

@@ -1,7 +1,5 @@
 """Sends one backup to the repository, and deletes expired ones. Read next: `cut_archive.py`."""
 
-from __future__ import annotations
-
 import math
 import os
 import tarfile

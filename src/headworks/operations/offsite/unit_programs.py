@@ -1,7 +1,5 @@
 """Finds the program of each unit in a restored copy, for a drill. Read next: `drill.py`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ restic skips the data that its index lists. Once the index matches the intact pa
 missing. Earlier backups may stay damaged; `catalog.py` marks them, and lets them expire. Read next: `shipping.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Takes the stages of a recompute through their steps, and chooses the range from their reports."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 They use the cluster's topics, and must reach their databases from any node. Their files exist only where they run.
 """
 
-from __future__ import annotations
-
 from msgspec import convert
 from msgspec.structs import replace
 

@@ -3,8 +3,6 @@
 Only stages that lead to a table or a local archive run at all, so no alarm or request is repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 

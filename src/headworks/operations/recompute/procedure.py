@@ -1,7 +1,5 @@
 """Runs a recompute as a procedure. Replacing a range is idempotent, so an interrupted one simply starts over."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Starts `headworks.stage.recompute` for each stage, because users, directories and environments differ."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -4,8 +4,6 @@ Tables and archives that a recompute can reach get the range replaced. The other
 the range again, from `stage/releases/resend.py`. Both can be repeated.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import nullcontext

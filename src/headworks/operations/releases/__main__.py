@@ -4,8 +4,6 @@ Boot starts them for the system process (`system/processes/release_jobs.py`), wi
 `runtime/deployments/APP/log`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 

@@ -10,8 +10,6 @@ Headworks, Git or an activated environment. The release's own programs come firs
 Called by `preparation.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

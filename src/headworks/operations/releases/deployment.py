@@ -3,8 +3,6 @@
 Called by `cli/commands/deploy.py` and `git_hooks.py`. Read next: `preparation.py`.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Mapping, Set

@@ -4,8 +4,6 @@ The source must match the digest in the cluster store, and is then built and tes
 job for the system process (`system/cluster/apps/release_fetch.py`). Its output goes to `runtime/deployments/APP/log`.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from contextlib import suppress

@@ -11,8 +11,6 @@ often the tests.
 `cli/commands/git_remote.py` creates the repository and its hooks. Read next: `preparation.py`.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

@@ -4,8 +4,6 @@ The settings are part of each release, so they reach all nodes and return with a
 they wait in `modules/APP/installation.json`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Adapts a release to the node that prepares it: its own rows of lists, its labels, and the secrets that it lacks."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Set
 from contextlib import suppress

@@ -7,8 +7,6 @@ Called by `cli/commands/deploy.py` and `cli/commands/app_tests.py`.
 Read next: `build_account.py`, `host/releases/folders.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shlex

@@ -7,8 +7,6 @@ Called by `hw app rebuild`, `hw rollback`, and the background job of `system/pro
 Read next: `host/releases/defects.py`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import shutil

@@ -5,8 +5,6 @@ The platform stores the rollout, so it continues if this command is interrupted 
 Called by `cli/commands/apps.py` and `deployment.py`.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from contextlib import suppress

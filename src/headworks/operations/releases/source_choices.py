@@ -1,7 +1,5 @@
 """Decides which files of a source are deployed, and as which app."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -6,8 +6,6 @@ Root gets all extras at once: `sudo hw` runs that code, so the platform's user m
 therefore keep their meaning. Read next: `installation.py`.
 """
 
-from __future__ import annotations
-
 import argparse
 import fcntl
 import os

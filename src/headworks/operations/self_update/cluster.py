@@ -5,8 +5,6 @@ resumable download and the access control of releases, and works with nodes of v
 also kept beside the journal, to resume the update and for nodes that return or join later.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

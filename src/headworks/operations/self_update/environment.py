@@ -9,8 +9,6 @@ The directory gets its final name once the version is known. Until then it is lo
 (`host/releases/folders.py`). Called by `upgrade.py`.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable, Collection

@@ -9,8 +9,6 @@ may disappear. Python is therefore updated behind a stable path, as by a distrib
 link to `current`. After `hw self-update BUNDLE`, a home has its own `python` beside its versions.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sysconfig

@@ -6,8 +6,6 @@ this command's installation only if that one is gone, or if this is a bundle's: 
 Called by `cli/commands/self_update.py`.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

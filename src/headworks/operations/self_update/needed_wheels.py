@@ -1,7 +1,5 @@
 """Selects the wheels that a node needs for an update: the dependencies that it does not have in the same version."""
 
-from __future__ import annotations
-
 import zipfile
 from collections.abc import Collection, Iterable
 from importlib import metadata

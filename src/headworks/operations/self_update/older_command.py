@@ -5,8 +5,6 @@ start fails. Failing would break unattended updates. So the test start (`system/
 writes to the command's own stderr: `python -m headworks.operations.self_update.older_command SCRATCH_HOME PID`.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

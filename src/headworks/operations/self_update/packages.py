@@ -6,8 +6,6 @@ stay installed.
 Only Headworks' own dependencies are taken, because it may share a project's environment with many other packages.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 import os

@@ -7,8 +7,6 @@ only load the state (`system/__main__.py`); earlier ones also run the units' hea
 Called by `upgrade.py`.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import socket

@@ -4,8 +4,6 @@ Unlike `rehearsal.rejected_settings`, which checks the platform's files, this co
 releases. The warnings are derived from the declarations of `model/compatibility.py`.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

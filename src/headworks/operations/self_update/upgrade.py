@@ -6,8 +6,6 @@ this command (`host/launcher.py`, `system/startup/version_trial.py`).
 Called by `cli/commands/self_update.py`, and by `cli/commands/apps.py` for rollbacks.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -6,8 +6,6 @@ it switches. Later versions must keep the module's name and arguments.
 Read next: `config/behaviour/table.py`, and `older_command.py` for a `hw` that predates this module.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

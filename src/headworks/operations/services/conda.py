@@ -3,8 +3,6 @@
 An offline package directory is an ordinary channel, so conda-forge, mirrors and directories share one code path.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Exports, imports and clones the database of one app, with the `databases` command of the service's recipe."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import IO, Any

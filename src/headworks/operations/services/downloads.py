@@ -1,7 +1,5 @@
 """Announces and installs the conda packages of services with `use:` or `proxy:`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.client import Answer

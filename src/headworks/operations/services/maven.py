@@ -1,7 +1,5 @@
 """Downloads jars from a Maven repository. Recipes list every jar with its checksum, so nothing is resolved."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -5,8 +5,6 @@ the data of a former member aside, or deletes that of a removed service. This is
 process neither loads YAML nor downloads.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """Detects bindings that would start from an empty database, on services that separate the data of apps."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ An environment is built in a scratch directory, synced and then renamed, so it i
 omit environments; the pins record how to install them again.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Deletes the data of a service. The pin goes last, so an interrupted removal can be repeated."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import AbstractContextManager
 from pathlib import Path

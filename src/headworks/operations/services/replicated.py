@@ -1,7 +1,5 @@
 """Declares, awaits and removes replicated services through the API of any server node."""
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

@@ -4,8 +4,6 @@ A tested version only guides a download (`conda.py`). It is part of neither a se
 environment, so a new list replaces no installed server and restarts no unit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -8,8 +8,6 @@
 Holds are durable, so no bound unit writes between the dump and the commit, even across a power cut.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from functools import partial

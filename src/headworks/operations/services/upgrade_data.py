@@ -3,8 +3,6 @@
 The old data is renamed or copied, never modified. A dump is loaded by the same mechanism as after a restore.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import stat

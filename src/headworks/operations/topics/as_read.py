@@ -3,8 +3,6 @@
 Used by `hw topic tail` and `hw stage try`. Read next: `records/conversion.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """Connects to the broker that holds a platform's topics, even while the system process is unavailable."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ The file is read several times: to infer types, to validate the records, and to 
 copy, so that stdin works and a file that changes meanwhile cannot bypass validation.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

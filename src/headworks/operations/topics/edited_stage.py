@@ -1,7 +1,5 @@
 """Finds the version of a stage in the user's files, which may differ from the applied one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec.structs import replace

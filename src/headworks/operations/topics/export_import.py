@@ -15,8 +15,6 @@ record, which could create a duplicate. If the topic was compacted in the meanti
 superseded by a newer one with the same key.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import struct

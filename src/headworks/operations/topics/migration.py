@@ -4,8 +4,6 @@ Before the commit, an interruption resumes the embedded broker and the next atte
 switch without the command. Read next: `streams/hosted/migration.py`, `system/cluster/topics/hosted_topics.py`.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Parses the position in a topic that a user gives as a keyword, an offset or a time."""
 
-from __future__ import annotations
-
 import time
 
 from headworks.errors import Refused

@@ -4,8 +4,6 @@ A span stores the end of the topic at its start, and the producer IDs in its bat
 reveal those IDs, so there a record is attributed only if its headers leave a single stage that may have written it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from contextlib import suppress
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Looks up topics and reads ranges of their records."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain

@@ -6,8 +6,6 @@ each is sent exactly once, even across crashes. All dead letters are validated b
 Read next: `streams/client/dead_letters.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Copies a topic from a restored scratch home into the running platform, for `hw restore --only topic:NAME`."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

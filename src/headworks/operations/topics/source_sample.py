@@ -1,7 +1,5 @@
 """Reads the latest records of a source that is not a topic, for `hw stage try` and `hw init --from`."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import closing
 from pkgutil import resolve_name

@@ -4,8 +4,6 @@ For another node, the system process there (`system/api/streaming/commands.py`) 
 It takes the home as its argument, reads the command from stdin, and prints a `StageCommandResult`.
 """
 
-from __future__ import annotations
-
 import sys
 
 import msgspec

@@ -1,7 +1,5 @@
 """`hw stage replay`: stops a stage, runs `headworks.stage.replay` in its environment, and starts it again."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The commands of the etcd recipe. They use the JSON gateway, so that no password appears in a command line."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

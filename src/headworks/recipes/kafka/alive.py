@@ -1,7 +1,5 @@
 """The health check of the kafka recipe. The controller answers ApiVersions even without a login or a quorum."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -9,8 +9,6 @@ check fails everywhere.
     synced   succeeds if this server could take the address, and exactly one server has it
 """
 
-from __future__ import annotations
-
 import http.client
 import ipaddress
 import json

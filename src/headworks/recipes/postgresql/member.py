@@ -4,8 +4,6 @@ An only member runs without Patroni, and so without the store. When more are add
 and the others clone it. A new service starts in the same way, from its first member.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -11,8 +11,6 @@
 A Patroni whose internals differ ignores these changes, and only fails over later.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

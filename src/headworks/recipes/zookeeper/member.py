@@ -1,7 +1,5 @@
 """The commands of the zookeeper recipe."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -3,8 +3,6 @@
 A stage joins all its warnings with semicolons. Those that end with a `Remedy` in parentheses are advice.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

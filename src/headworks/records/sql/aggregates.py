@@ -7,8 +7,6 @@ SQLite ranks "9.5" above "1200", and counts "nan" as 0. So each operand of an ag
 So does a nested field in other arithmetic, or in a comparison with a number. `rows.py` converts top-level fields.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass

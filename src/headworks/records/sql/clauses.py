@@ -1,7 +1,5 @@
 """Splits a normalized query into clauses and arguments, without interpreting them. Pure."""
 
-from __future__ import annotations
-
 from headworks.records.sql.text import tokens_of
 
 _CLAUSES = {"select", "from", "where", "group", "having", "order", "limit"}

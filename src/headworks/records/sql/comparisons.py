@@ -12,8 +12,6 @@ not affect other values, so results do not depend on earlier records.
 Read next: `syntax.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import Any

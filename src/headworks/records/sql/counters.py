@@ -5,8 +5,6 @@ SQLite may evaluate a call several times for one record, so the function never c
 Read next: `model/signals/counters.py` for the arithmetic; `state.py`, which numbers the calls.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from math import inf
 from typing import Any

@@ -3,8 +3,6 @@
 Each is watched only until its first match, so a correct query pays nothing afterwards.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterator, Sequence

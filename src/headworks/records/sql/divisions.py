@@ -10,8 +10,6 @@ dividend, and no result depends on where this module believes that an operand en
 Read next: `record_query.py`, which applies this after all other rewrites.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple

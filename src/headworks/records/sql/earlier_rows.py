@@ -1,7 +1,5 @@
 """Reads the columns that a query needs from the earlier records of a key. Read next: `state.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -6,8 +6,6 @@ of expression in a query that SQLite has accepted. Any other form is `UNKNOWN`, 
 Read next: `results.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from decimal import Decimal

@@ -3,8 +3,6 @@
 Null arguments give null. Any other unusable argument raises ValueError, which makes the record a dead letter.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import sqlite3

@@ -6,8 +6,6 @@ statement, the probe, repeats the FROM clause with left joins only. Its verdicts
 Read next: `stage/transforms/lookups.py`, which reloads a table that may be outdated.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Callable, Collection, Sequence

@@ -6,8 +6,6 @@ call: a stage replaces it with a parameter (`state.py`), and a rule with a field
 Read next: `stage/transforms/latest_values.py`, which finds the values.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Callable

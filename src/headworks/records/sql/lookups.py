@@ -6,8 +6,6 @@ number 17 in a table matches the key '17' of a record.
 Read next: `stage/transforms/lookups.py`, which reads and refreshes the rows.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections import defaultdict

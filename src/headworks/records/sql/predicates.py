@@ -4,8 +4,6 @@ Negations are moved into the comparisons. Whatever is not AND, OR, NOT or BETWEE
 condition that SQLite accepts has a result. Read next: `stage/alarms/measurements.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import NamedTuple

@@ -17,8 +17,6 @@ encodes uniform records together.
 Read next: `rows.py` for the input, `results.py` for the output.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 import time

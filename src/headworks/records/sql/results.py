@@ -6,8 +6,6 @@ Computed values are converted to the type of their expression. The decisions are
 Read next: `expressions.py`.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import re

@@ -7,8 +7,6 @@ Read next: `comparisons.py`, which adjusts these conversions for each comparison
 for the opposite direction.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Runs a query on many rows in one statement. SQLite needs far less time for a row than for a statement."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any

@@ -9,8 +9,6 @@ becomes a parameter.
 Read next: `stage/transforms/stateful.py`, which stores the earlier records.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from itertools import pairwise

@@ -3,8 +3,6 @@
 Read next: `record_query.py`.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Collection, Iterator, Sequence

@@ -6,8 +6,6 @@ else through. BETWEEN, IN and `CASE x WHEN` count as one comparison for each alt
 Read next: `comparisons.py`, which chooses the operands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Literal, NamedTuple, TypeAlias
 

@@ -6,8 +6,6 @@ its value. Here, double quotes therefore always denote a field, as in standard S
 Read next: `record_query.py`.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import pairwise, takewhile
 

@@ -1,7 +1,5 @@
 """Detects comparisons of timestamps that are wrong because SQLite compares them as strings. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import takewhile

@@ -8,8 +8,6 @@ tokenized, and the tokens add up to it. An unmatched quote is a token of one cha
 Read next: `text.py`, which normalizes a query.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -7,8 +7,6 @@ The table and its columns are those of `record_query.py`. Rows are stored in tim
 not depend on how partitions were interleaved. If the query fails, bisection finds the records that cause the failure.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence

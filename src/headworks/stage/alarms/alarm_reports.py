@@ -4,8 +4,6 @@ A flood does not fit into the stage's status message, so this is a request of it
 system process is unavailable. Read next: `system/api/alarms/rule_reports.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

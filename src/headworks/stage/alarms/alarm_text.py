@@ -1,7 +1,5 @@
 """Describes an alarm with the values of a record."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from decimal import Decimal

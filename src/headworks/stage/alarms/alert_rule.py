@@ -16,8 +16,6 @@ A late record is skipped, unless `late_runs.py` finds that the clock of its key 
 Read next: `rule_delivery.py`, which drives the timers; `system/alarms/rule_conditions.py`, which raises the conditions.
 """
 
-from __future__ import annotations
-
 import heapq
 import time
 from collections.abc import Iterable, Mapping, Sequence

@@ -6,8 +6,6 @@ second, so the newest records are read too. Those of a derived topic are only th
 Read next: `AlertRule.judge_current`, and `signals/current_values.py` for the other side.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Hashable

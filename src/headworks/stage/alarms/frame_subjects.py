@@ -1,7 +1,5 @@
 """The subject of each record of a frame: the key under which a rule keeps its state."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import blake2b
 from itertools import compress, count

@@ -4,8 +4,6 @@ After `{"celsius": 9.5}`, the rule judges `{"door": "open"}` as `{"door": "open"
 of the rule's state, so they survive restarts and retention. Read next: `split_fields.py`, which suggests the setting.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from fnmatch import fnmatchcase

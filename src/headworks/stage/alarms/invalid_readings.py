@@ -3,8 +3,6 @@
 Only the records of keys in alarm are searched. Read next: `measurements.py`, `signals/readings.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any

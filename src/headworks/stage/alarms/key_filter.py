@@ -1,7 +1,5 @@
 """Applies the `key` pattern of a rule, and warns if it is probably wrong."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 from itertools import repeat
 

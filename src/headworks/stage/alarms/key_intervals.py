@@ -7,8 +7,6 @@ the keys of live sources.
 Pure. Read next: `late_runs.py`.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 GAP_MS_MIN = 20_000  # the usual wait for a current record covers shorter gaps

@@ -1,7 +1,5 @@
 """Divides a batch among the `key` patterns of a topic's rules in one pass, instead of one pass for each rule."""
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from fnmatch import fnmatchcase

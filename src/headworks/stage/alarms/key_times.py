@@ -3,8 +3,6 @@
 Read next: `key_intervals.py`, `late_runs.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import compress, repeat
 from math import inf

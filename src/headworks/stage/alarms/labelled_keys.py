@@ -1,7 +1,5 @@
 """Selects the records of a rule with `labels`. Read next: `signals/labels.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from math import inf
 

@@ -7,8 +7,6 @@ them only if neither is the case.
 Pure. Times are on the rule's clock. Read next: `key_intervals.py`, `alert_rule.py`.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.model.alarms.rules import Violation

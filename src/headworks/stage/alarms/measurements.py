@@ -6,8 +6,6 @@ comparisons that were true when they last had a result, and its violation lasts 
 Only the records of violating or undecided keys get here. Read next: `alert_rule.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

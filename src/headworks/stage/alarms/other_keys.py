@@ -3,8 +3,6 @@
 Limits, peaks and messages then treat `latest('outflow', 'flow', '10s')` like any field, named `outflow.flow`.
 """
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 
 from msgspec.structs import replace

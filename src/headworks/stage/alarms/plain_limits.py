@@ -6,8 +6,6 @@ once for all rules. The verdict itself always comes from SQLite, for the first g
 Pure. Read next: `verdicts.py`.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Hashable, Sequence

@@ -6,8 +6,6 @@ skipped or not, is deferred for a few seconds. After a kill the rule reads them 
 Read next: `alert_rule.py`, `shared_reports.py`, `stage/tick/`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import time
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ send nothing more. Such a violation stays pending until the hours begin, and `fo
 so does the alarm, and its violation is pending again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from math import inf
 from typing import NamedTuple

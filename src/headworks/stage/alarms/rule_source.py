@@ -1,7 +1,5 @@
 """The source of an alert rule: a topic whose backlog is timed by the rule's own observations."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Read next: `system/alarms/rule_progress.py`, for the receiver.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from math import ceil, inf

@@ -6,8 +6,6 @@ that memory. Rules share a snapshot if they have the same topic and `key` patter
 Read next: `current_values.py`.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Hashable

@@ -1,7 +1,5 @@
 """Lets a rule on silence start from the devices that are already silent. Read next: `alert_rule.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping
 
 import msgspec

@@ -5,8 +5,6 @@ since the last one that had all such fields. Only fields that the key has sent c
 no run. Times are on the rule's clock. Read next: `held_fields.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 Read next: `alert_rule.py`; docs/contributors/formats/stage-state.md.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.model.alarms.rules import Violation

@@ -3,8 +3,6 @@
 A record without the reading, such as a failed poll, is no evidence either way. Times are on the rule's clock.
 """
 
-from __future__ import annotations
-
 import heapq
 import zlib
 from collections.abc import Sequence

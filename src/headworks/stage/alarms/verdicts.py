@@ -3,8 +3,6 @@
 Read next: `alert_rule.py`, which applies them to the state of each key.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Hashable, Iterator, Sequence

@@ -4,8 +4,6 @@ They wait in the rule's state, which is committed with its position. So a violat
 part of a backlog, or occurs while the system process is down. Read next: `alarm_reports.py`.
 """
 
-from __future__ import annotations
-
 import heapq
 import time
 from collections.abc import Iterable

@@ -7,8 +7,6 @@ that is fed by `tables=`.
 Read next: `records/captured_changes.py`, `stage/databases/table_replica.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache

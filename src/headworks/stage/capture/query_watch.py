@@ -4,8 +4,6 @@ Only the stage can detect this, because a `${file:…}` is read when a run start
 Read next: `system/health/sources/mixed_replicas.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -6,8 +6,6 @@ raises Refused if the column would change it.
 Read next: `connectors/postgresql/runtime/values.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo

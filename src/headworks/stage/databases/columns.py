@@ -6,8 +6,6 @@ reserves some. A field must always map to the same column, even after a restart.
 Read next: `tables.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The interface of a database connection, shared by table sources, table targets and their positions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 

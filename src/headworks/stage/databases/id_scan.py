@@ -6,8 +6,6 @@ after the horizon has passed it. If the position has no room for another gap, re
 Read next: `row_gaps.py`, `row_horizon.py`.
 """
 
-from __future__ import annotations
-
 import re
 import time
 import zlib

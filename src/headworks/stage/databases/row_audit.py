@@ -4,8 +4,6 @@ A position includes the number of rows behind it. If the table has more, rows we
 looks, possibly while the stage was stopped. Only the latest rows are counted, which bounds the cost.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from headworks.stage.databases.table_reader import Condition, OrderedTable

@@ -7,8 +7,6 @@ the position lists the missing ranges as `FIRST-LAST@SINCE`. Its other numbers a
 Read next: `id_scan.py`.
 """
 
-from __future__ import annotations
-
 import zlib
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ The source proposes the highest visible value. That value becomes the horizon on
 transactions that were open at that point have ended. No clocks are compared, so time zones do not matter.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -4,8 +4,6 @@ The spool is written in the transactions that move the position, so it survives 
 rows, so the replica's defaults, triggers and constraints later apply as they do to any record.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 

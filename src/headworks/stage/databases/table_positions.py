@@ -7,8 +7,6 @@ that was suspended therefore cannot overwrite its successor's work. If it was su
 successor terminates that transaction where the database allows it (`Database.lock`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec

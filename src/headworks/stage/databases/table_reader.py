@@ -3,8 +3,6 @@
 Read next: `connectors/postgresql/runtime/reader.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple, Protocol

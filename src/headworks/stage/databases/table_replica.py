@@ -6,8 +6,6 @@ transaction, so a failure leaves the old rows intact.
 Read next: `records/captured_changes.py`, `snapshot_spool.py`, `table_rows.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain, groupby
 

@@ -3,8 +3,6 @@
 Rows do not show who wrote them, so the table must have been created by a stage, and have no other writer.
 """
 
-from __future__ import annotations
-
 import time
 
 from headworks.errors import Conflict, Error, Unavailable

@@ -5,8 +5,6 @@ Columns are resolved once for each set of fields, and conversions once for each 
 Read next: `columns.py` for column names, `column_values.py` for values.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Mapping, Sequence

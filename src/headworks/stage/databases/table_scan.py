@@ -1,7 +1,5 @@
 """The interface of the two ways to follow a table, `id_scan.py` and `timestamp_scan.py`, and their batching."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol, TypeVar, overload
 

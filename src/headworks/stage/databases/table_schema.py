@@ -3,8 +3,6 @@
 Only a *managed* table, which a stage has created, is ever altered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from headworks.connector_api.claims import digest

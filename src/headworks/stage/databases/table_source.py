@@ -6,8 +6,6 @@ transaction stays open between calls.
 Read next: `id_scan.py`, `timestamp_scan.py`, `row_audit.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """The interface between a table target and a database dialect, and the SQL that the dialects share."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 

@@ -6,8 +6,6 @@ Read next: `table_replica.py` applies records to one table, `table_positions.py`
 `table_writer.py` is the interface of the dialects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial

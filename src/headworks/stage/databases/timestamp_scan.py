@@ -12,8 +12,6 @@ The offset of a position counts records. Its note is `t:` and the sort key and t
 Read next: `row_horizon.py`.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import time

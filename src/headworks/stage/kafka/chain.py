@@ -17,8 +17,6 @@ Waiting is signalled by raising `Unavailable`.
 Called by `topics.py`. Read next: `chain_state.py`, `chain_steps.py`.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@ The notes on the stages' offsets (`notes.py`) are the actual state, and the *wir
 Called by `chain.py` and `chain_steps.py`. Waiting for another stage is signalled by raising `Unavailable`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Each step turns one connected chain into another, and never overwrites the note 
 may therefore change between any two steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 

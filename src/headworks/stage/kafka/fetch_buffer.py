@@ -6,8 +6,6 @@ remembers the timestamps that it has seen, which give the age of the backlog wit
 Read next: `topics.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence

@@ -13,8 +13,6 @@
 An offset without such a note was set by an operator. Read next: `chain.py`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from headworks.model.stage.positions import topic_id

@@ -6,8 +6,6 @@ and Kafka does not record when. The reader therefore restores the order itself, 
 It works in rounds. Each merges the records before the end offsets of one moment, so an idle partition delays nothing.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from itertools import accumulate, groupby, repeat

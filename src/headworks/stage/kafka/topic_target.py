@@ -19,8 +19,6 @@ first. Their offsets record that id in advance, so a process that takes over any
 Read next: `positions/`, which chooses the group; `topics.py`, for the source.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence

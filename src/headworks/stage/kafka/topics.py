@@ -8,8 +8,6 @@ not write that offset itself, an operator has moved the group, and the stage res
 to a chain.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from typing import Any, TypeVar

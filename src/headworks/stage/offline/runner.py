@@ -12,8 +12,6 @@ then, and the timers of rules do not run. `advance` simulates the clock of a liv
 Read next: `steps.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import chdir, contextmanager, nullcontext

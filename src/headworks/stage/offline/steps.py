@@ -3,8 +3,6 @@
 Read next: `runner.py`, which connects them.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Each poll first requests the operating mode. Small controllers and gateways refu
 disconnect. They are read without it, and asked again at growing intervals, in case the failure had another cause.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -7,8 +7,6 @@ A gateway keeps waiting for a dead device after the poller has given up, and que
 request gets a longer timeout, so that its device is not blamed.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import IntEnum
 from math import inf

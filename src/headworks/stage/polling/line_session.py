@@ -1,7 +1,5 @@
 """Keeps a driver's session for one line open, and turns each of its failures into a message."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Polls the devices of one line in turn, and keeps the state of each. Read next: `stage/polling/line_schedule.py`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace

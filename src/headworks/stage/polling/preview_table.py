@@ -1,7 +1,5 @@
 """The table of `hw stage try`, which shows where each value was read, so that a misread list is noticed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

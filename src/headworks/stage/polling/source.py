@@ -4,8 +4,6 @@ All lines are polled at the same time, and their records share a commit. A line 
 late or skips it, so it delays no other. Read next: `lines.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ whether a position belongs to another copy of the topic; then the stage forks th
 For other sources the epochs of the home identify the writer. Where the evidence is ambiguous, the user decides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """A target that finds and claims its slot whenever it is opened, and then delegates to the connector's target."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Slots in the table `headworks_positions`. The claim of a key is the note of its row for partition -2."""
 
-from __future__ import annotations
-
 import os
 
 from headworks.connector_api.claims import Slot

@@ -1,7 +1,5 @@
 """Slots in a target topic. A key is a consumer group; its claim is the offset metadata of the group `KEY.claim`."""
 
-from __future__ import annotations
-
 from headworks.connector_api.claims import Slot
 from headworks.errors import Conflict
 from headworks.model.stage.positions import Position

@@ -1,7 +1,5 @@
 """The identity of a running stage, gathered from its source and from the system process."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence

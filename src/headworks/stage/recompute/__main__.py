@@ -1,7 +1,5 @@
 """Serves the steps of one stage over stdin and stdout; see `messages.py`."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Observes which records a running stage has yet to deliver to one target."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 

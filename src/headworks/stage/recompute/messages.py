@@ -1,7 +1,5 @@
 """The JSON lines between `hw stage recompute` and the process of a stage: one `Job`, then requests and responses."""
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """The interface of a target in which a time range can be replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from pkgutil import resolve_name
 from typing import Protocol, cast

@@ -1,7 +1,5 @@
 """Time ranges, their rounding to windows, and the comparison of their old and new rows. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ The topic is preferred because it has the original payloads. The archive is list
 it has no record beyond the mark. Its files are neither merged nor corrected until `close`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from itertools import chain

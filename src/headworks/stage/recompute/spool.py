@@ -1,7 +1,5 @@
 """The results of a stage in an unlinked file, which the processes of the following stages inherit."""
 
-from __future__ import annotations
-
 import os
 import struct
 from collections import defaultdict

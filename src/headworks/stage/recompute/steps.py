@@ -1,7 +1,5 @@
 """The steps of a recompute for one stage. The package's docstring explains their order."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

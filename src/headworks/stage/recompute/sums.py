@@ -1,7 +1,5 @@
 """Compares the sums of a target's numeric columns with those of the new results. Equal row counts can hide a loss."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from math import isfinite
 from typing import Any

@@ -1,7 +1,5 @@
 """Replaces a time range of a table in one transaction. The column `time` selects the rows."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress

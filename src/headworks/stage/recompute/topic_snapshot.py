@@ -1,7 +1,5 @@
 """Reads a topic up to fixed end offsets, without a consumer group."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Finds the time from which `latest` is right although the input of a recompute lacks its beginning. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks.records.sql.latest import LatestCall

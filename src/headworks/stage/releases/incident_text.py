@@ -1,7 +1,5 @@
 """Describes the spans of a rejected release, and the command that repairs them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks.connector_api.registry import ARCHIVE_KINDS, SOURCES, TARGETS

@@ -7,8 +7,6 @@
 The home also gets a copy of each journal, for `hw releases`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from pkgutil import resolve_name

@@ -4,8 +4,6 @@ Like `stage/replay.py`, it runs with the stage's user, directory and environment
 prints its `Findings`. The stage's positions do not move, so later records are not repeated.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sys

@@ -8,8 +8,6 @@
 | anything else                                   | an incident with the range and the repair             |
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

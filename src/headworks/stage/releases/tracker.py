@@ -4,8 +4,6 @@ Every step can be repeated after a crash: spans are closed before the position m
 position or the incident is durable. Read next: `review.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import time

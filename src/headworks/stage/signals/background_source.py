@@ -1,7 +1,5 @@
 """A live source that collects in an event loop on its own thread, so that a slow commit does not interrupt it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

@@ -6,8 +6,6 @@ on the arrival time, and a slow clock does not.
 Read next: `device_time.py`, which chooses the timestamps.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Device time: a record is timestamped by its device only if that is plausible, and keeps its arrival time."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime

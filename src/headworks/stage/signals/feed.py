@@ -3,8 +3,6 @@
 See `model/signals/device_readings.py` for the protocol, and `headworks/signals/` for the receiver.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

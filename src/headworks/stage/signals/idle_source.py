@@ -1,7 +1,5 @@
 """The source of a stage whose lists have no rows for this node. Read next: `connector_api/lists/node_lists.py`."""
 
-from __future__ import annotations
-
 import time
 
 from headworks.model.signals.device_readings import SourceStatus

@@ -4,8 +4,6 @@ They do not travel with the records of `feed.py`, which are transformed and wait
 reading as it was taken, also while the topic is unavailable.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

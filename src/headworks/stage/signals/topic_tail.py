@@ -4,8 +4,6 @@ A source uses it to find the records that a crash has kept from the device table
 current values (`stage/alarms/current_values.py`).
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

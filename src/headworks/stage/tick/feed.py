@@ -4,8 +4,6 @@ A partition is fetched from the lowest offset that a reader awaits, so readers a
 One that falls far behind the others loses its subscription, and catches up elsewhere (`reader.py`).
 """
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A topic source's end of the feed. It subscribes when that pays; otherwise the source fetches by itself."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Mapping
 from functools import partial
 from typing import TypeVar, cast

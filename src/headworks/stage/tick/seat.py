@@ -6,8 +6,6 @@ The delivery's life is a generator (`Delivery.life`), so the new thread continue
 a turn is raised there, and handled like any other.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Times on a common grid of the monotonic clock, so that the periodic work of all stages shares a round."""
 
-from __future__ import annotations
-
 
 def next_slot(now: float, interval_s: float) -> float:
     """The next multiple of the interval."""

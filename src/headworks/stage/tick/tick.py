@@ -7,8 +7,6 @@ a generator, which yields each step of a delivery to whichever thread is current
 Read next: `seat.py`.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Generator, Hashable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The ticks of a worker, and the choice among them."""
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Mapping

@@ -6,8 +6,6 @@ those were queried, so one reload serves a whole backlog.
 Read next: `lookups.py`.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ A record that cannot be decoded is refused and becomes a dead letter. While the 
 Read next: `model/records/wire_format.py`.
 """
 
-from __future__ import annotations
-
 import base64
 import io
 import json

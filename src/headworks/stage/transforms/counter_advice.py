@@ -1,7 +1,5 @@
 """Reports the guesses of `counter_delta`. They are advice, because most of them are right."""
 
-from __future__ import annotations
-
 from headworks.model.signals.counters import Guess
 from headworks.model.signals.device_values import example
 from headworks.records.sql.advice import Remedy, advice

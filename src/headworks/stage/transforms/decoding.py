@@ -4,8 +4,6 @@ schema, and attaches the field types of that schema.
 Read next: `avro.py`, `records/typed_records.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache

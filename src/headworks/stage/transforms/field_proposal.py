@@ -1,7 +1,5 @@
 """Proposes `format` and `fields` for sample messages, for `hw stage try` and `hw init --from`. Pure."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Converts the values of one entry of `fields` to its type. Read next: `fields.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from datetime import tzinfo
 from decimal import ROUND_HALF_UP, Context, Decimal

@@ -6,8 +6,6 @@ on its own record.
 Read next: `connector_api/fields.py` for the syntax, `payloads.py`, `field_values.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import timedelta, tzinfo

@@ -1,7 +1,5 @@
 """Warns of keys whose records are all late, as after a device's clock was set back. A burst of late ones is normal."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

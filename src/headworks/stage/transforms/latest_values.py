@@ -13,8 +13,6 @@ A waiting record is not stored: the stage's position stays before it (`lookahead
 ahead of the stored ones, and a journal holds the difference.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict, deque
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ Records keep their order, and a waiting one still counts as backlog. So a restar
 and downstream windows and recomputes wait for them. Read first: `latest_values.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Reads the rows of a lookup from a database table, a CSV file or a compacted topic. Read next: `lookups.py`."""
 
-from __future__ import annotations
-
 import os
 import stat
 import time

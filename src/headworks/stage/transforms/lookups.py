@@ -9,8 +9,6 @@ after the record arrived. Such reloads are spaced out, and each serves all recor
 Read next: `arrivals.py`, `lookup_sources.py`, `records/sql/lookups.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass

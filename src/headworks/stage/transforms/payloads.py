@@ -1,7 +1,5 @@
 """Parses the payload formats of `format`. Each yields JSON objects, with fractions as Decimal. Pure."""
 
-from __future__ import annotations
-
 import re
 from codecs import BOM_UTF8
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The recent readings of one field of one key, in time order. Pure. Read next: `latest_values.py`."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right, insort
 from collections.abc import Callable, Collection

@@ -7,8 +7,6 @@ the position was rewound, or that part of the changelog was deleted.
 Read next: `stateful.py`; docs/contributors/formats/stage-state.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 Read next: `state_store.py`; `alarms/alert_rule.py` for the other user of state.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from typing import cast

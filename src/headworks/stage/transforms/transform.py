@@ -7,8 +7,6 @@ until the program has exited successfully.
 Read next: `records/sql/record_query.py`.
 """
 
-from __future__ import annotations
-
 import base64
 import logging
 import os

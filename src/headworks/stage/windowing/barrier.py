@@ -6,8 +6,6 @@ But producers wrote those before the newer one, so they have all arrived after a
 Read next: `upstream.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Generator, Mapping, Sequence
 from math import inf

@@ -10,8 +10,6 @@ A reply confirms that the topic has everything that was waiting when the stage s
 Read next: `upstream.py` sends requests, `barrier_responder.py` replies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import TypeVar

@@ -3,8 +3,6 @@
 Read next: `barrier_messages.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

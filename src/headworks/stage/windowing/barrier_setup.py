@@ -1,7 +1,5 @@
 """Creates the barrier and the barrier responder of a route."""
 
-from __future__ import annotations
-
 from headworks.stage.interface import Source
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.route import Route

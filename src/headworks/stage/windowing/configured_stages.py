@@ -1,7 +1,5 @@
 """The platform's stages and nodes, as a window needs them to decide which writers to await."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ A window without a record has no result, although the key's last value still hol
 so this is advice. Nothing is stored, and a period that spans a restart goes unnoticed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 

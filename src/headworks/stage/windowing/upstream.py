@@ -7,8 +7,6 @@ Each wait is a generator that yields the group it is waiting for, so the caller 
 event time up to which the topic is complete, which is infinite unless an upstream stage has open windows.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Generator, Mapping, Sequence

@@ -3,8 +3,6 @@
 SQLite spills to an unlinked file only when its page cache is full, so a stage that keeps up writes nothing to disk.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

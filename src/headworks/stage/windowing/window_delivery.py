@@ -5,8 +5,6 @@
 Read next: `windows.py` for watermarks and checkpoints, `barrier.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import time

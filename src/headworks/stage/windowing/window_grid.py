@@ -4,8 +4,6 @@ Windows of whole days follow the calendar of a time zone, so a day can have 23 o
 the Unix epoch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import NamedTuple

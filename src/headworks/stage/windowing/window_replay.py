@@ -5,8 +5,6 @@ The positions get a `Mark`, with which the stage skips the records of earlier wi
 Read next: `stage/replay.py`, `windows.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from datetime import UTC, datetime

@@ -10,8 +10,6 @@ If windows closed while the clock was ahead, `follow_clock` reopens the time tha
 open in that future are *stranded*, and close out of order.
 """
 
-from __future__ import annotations
-
 import re
 from collections import OrderedDict, defaultdict
 from collections.abc import Mapping, Sequence

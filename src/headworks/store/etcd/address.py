@@ -13,8 +13,6 @@ All keys are kept below the prefix, so that several platforms and other programs
 `config/secrets.py` has already expanded secret references. Next: `gateway.py`.
 """
 
-from __future__ import annotations
-
 import ssl
 from typing import Any
 from urllib.parse import parse_qsl, unquote

@@ -11,8 +11,6 @@ requested only after a message was too large.
 Next: `history.py`, which shares one such watch among all watchers.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import NamedTuple

@@ -5,8 +5,6 @@ after any error, and `gateway.py` closes it.
 """
 
 # ruff: noqa: TID251 (needs Linux)
-from __future__ import annotations
-
 import asyncio
 import select
 import ssl

@@ -8,8 +8,6 @@ keepalive. See `store/engine.py` for the guarantees and `address.py` for the add
 Next: `gateway.py` for failover, `history.py` for watches.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -9,8 +9,6 @@ the caller has stopped waiting.
 Next: `changes.py`, which reads the watch stream.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable

@@ -12,8 +12,6 @@ history older than an hour. By default etcd never compacts, and rejects all writ
 Next: `engine.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -12,8 +12,6 @@ bookmark. etcd's own progress notifications come only every ten minutes.
 Next: `changes.py`.
 """
 
-from __future__ import annotations
-
 import uuid
 
 import msgspec

@@ -6,8 +6,6 @@ All keys of a store begin with its root. Among them is the hidden key `identity`
 Next: `engine.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks.store.etcd.messages import (

@@ -4,8 +4,6 @@ etcd encodes 64-bit integers as strings and bytes as base64, and omits default v
 the store's types to these messages.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec import Struct
 

@@ -9,8 +9,6 @@ server and database.
 Next: `reader.py`, `writer.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

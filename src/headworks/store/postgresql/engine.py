@@ -9,8 +9,6 @@ unavailable, requests fail, watches wait, and leases do not expire.
 Next: `tables.sql`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncGenerator, Callable

@@ -11,8 +11,6 @@ been cut off too, so every lease gets its full TTL again, plus the time that its
 Next: `engine.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncGenerator, Callable

@@ -6,8 +6,6 @@ but PgBouncer accepts logins while its server is down, and reports the parameter
 Next: `connections.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

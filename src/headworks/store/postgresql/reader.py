@@ -8,8 +8,6 @@ commits.
 Next: `writer.py`, which passes the latest known token to each commit for the same reason.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

@@ -8,8 +8,6 @@ Values are passed in a separate array rather than in the JSON. A put refers to i
 Next: `writer.py`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import groupby

@@ -9,8 +9,6 @@ that a large one cannot fail a small one. A lost response raises `Unknown` for t
 Next: `follower.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -7,8 +7,6 @@
 An open read transaction sees a fixed state, which SQLite's backup API then copies. Used by `operations/backup/`.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -7,8 +7,6 @@ Otherwise its remains are passed to `OnDamage` and it is deleted.
 A damaged history row is treated as compacted (`reader.py`). Next: `engine.py`.
 """
 
-from __future__ import annotations
-
 import secrets
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence

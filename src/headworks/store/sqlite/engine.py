@@ -9,8 +9,6 @@ guarantees are in `store/engine.py`.
 Next: `tables.py` for the schema, `writer.py` for the handling of disk errors.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

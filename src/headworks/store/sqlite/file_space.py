@@ -10,8 +10,6 @@ The store owns the space that it needs, so no other program can take it:
 `FileSpace` belongs to the writer thread.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import suppress
 from pathlib import Path

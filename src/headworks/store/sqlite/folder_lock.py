@@ -9,8 +9,6 @@ disk. Opening therefore waits for the lock before it reports the holder.
 Next: `tables.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -7,8 +7,6 @@ on the writer thread.
 Next: `writer.py`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Mapping
 

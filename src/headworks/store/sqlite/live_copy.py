@@ -1,7 +1,5 @@
 """Consistent copies of SQLite databases that other programs may be writing to. Used by `operations/backup/`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

@@ -7,8 +7,6 @@ short transaction, because long ones would block WAL checkpoints.
 Next: `engine.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable, Iterator

@@ -7,8 +7,6 @@ previous owner has just recorded one, so frequent restarts add no cost.
 Next: `writer.py`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from headworks.store.sqlite.revision_times import Mark, RevisionTimes

@@ -7,8 +7,6 @@ missing, corrupt or foreign file only restarts the count, so writes need no sync
 Used by `retention.py`. Format: docs/contributors/formats/store.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path

@@ -18,8 +18,6 @@ rejected before its first write, so a rejection does not affect the rest of its 
 Next: `writer.py`.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import uuid
 from collections.abc import Iterable, Sequence

@@ -13,8 +13,6 @@ Error handling:
 Next: `engine.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import threading

@@ -13,8 +13,6 @@ with the Java property `zookeeper.fips-mode=false`.
 Next: `session.py`.
 """
 
-from __future__ import annotations
-
 import ssl
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit

@@ -6,8 +6,6 @@ changes anything. If ZooKeeper rejects the `multi`, `undo` rolls the replica bac
 Next: `sequencer.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 
 import msgspec

@@ -9,8 +9,6 @@ Each process holds all entries in memory, which suits cluster state but not larg
 The guarantees are in `store/engine.py`. Next: `sequencer.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

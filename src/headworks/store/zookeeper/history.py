@@ -3,8 +3,6 @@
 Next: `watches.py`, which distributes them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncGenerator, Iterable, Sequence
 

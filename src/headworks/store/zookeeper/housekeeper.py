@@ -10,8 +10,6 @@ The housekeeper is the process whose session owns an ephemeral znode. Two concur
 Next: `engine.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

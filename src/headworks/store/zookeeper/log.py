@@ -17,8 +17,6 @@ Revisions are independent of ZooKeeper's own, so a copy of these znodes in anoth
 Next: `sequencer.py`, which writes all this.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import uuid

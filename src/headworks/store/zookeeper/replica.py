@@ -8,8 +8,6 @@ The replica also determines which znodes the readable tree has: the entries and 
 Next: `draft.py`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence

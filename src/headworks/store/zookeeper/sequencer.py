@@ -12,8 +12,6 @@ resent.
 Next: `housekeeper.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections import deque

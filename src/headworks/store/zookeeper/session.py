@@ -13,8 +13,6 @@ kazoo leaves these cases to its callers:
 Next: `sequencer.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

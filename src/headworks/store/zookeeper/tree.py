@@ -9,8 +9,6 @@ state.
 Next: `sequencer.py`.
 """
 
-from __future__ import annotations
-
 import re
 from urllib.parse import quote, unquote
 

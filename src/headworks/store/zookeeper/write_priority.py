@@ -11,8 +11,6 @@ This affects only fairness, not correctness.
 Next: `sequencer.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -4,8 +4,6 @@ Requesting the current assignment succeeds, so that declarative tools can be rer
 explains why these APIs are advertised.
 """
 
-from __future__ import annotations
-
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.streams.broker.pending_request import PendingRequest, handles

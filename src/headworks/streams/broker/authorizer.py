@@ -11,8 +11,6 @@ units. TLS clients must always log in; loopback guests only with `broker: {local
 Read next: `server/peer_user.py` identifies the OS user, and `Log.guard` checks each topic.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import suppress

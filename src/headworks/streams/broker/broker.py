@@ -8,8 +8,6 @@ Transactions: `transaction_coordinator.py`, `one_phase_commit.py`. Access contro
 Declared readers: `reader_positions.py`, `reader_retention.py`, `disk_pressure.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -7,8 +7,6 @@ other stages. A stage that reads another busy stage's output is exempt, because 
 The delay is advisory: a stage with a backlog ignores it (`stage/delivery.py`). Called by `one_phase_commit.py`.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from collections.abc import Iterable
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Topic settings are defined in `streams/log/topic_settings.py`. The few broker settings are read-only.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ deleted. If they fill the disk, their partitions refuse writes while there is st
 Thresholds: `foundation/disk_space.py`. Topics with an explicit retention or without a declared reader are left alone.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from msgspec.structs import replace

@@ -6,8 +6,6 @@ The first epoch after a restore covers all topics, because stages may have been 
 Read next: `stage/positions/writer.py`, which requests the epochs.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress

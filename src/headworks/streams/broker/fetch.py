@@ -6,8 +6,6 @@ avoids rereading partitions that have no new records.
 Read next: `response_memory.py` for memory limits, `produce.py` for writes, `protocol/fetch.py` for semantics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import compress, count, filterfalse
 from operator import attrgetter, not_

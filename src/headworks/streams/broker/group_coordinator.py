@@ -7,8 +7,6 @@ If a stored offset is corrupt, its group gets an error rather than an older offs
 groups are unaffected.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any

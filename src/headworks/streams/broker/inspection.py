@@ -1,7 +1,5 @@
 """Read-only handlers for inspection tools: producers, transactions, and features that this broker lacks."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 

@@ -10,8 +10,6 @@ The names are reserved even if the journals do not exist. New journals are disco
 `runtime/broker/logs` stores the partition number of each instance.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.errors import Error

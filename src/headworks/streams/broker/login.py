@@ -4,8 +4,6 @@ A client that must log in has LOGIN_S to do so, and is limited to small frames u
 response and is disconnected. `authorizer.py` decides which clients must log in.
 """
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from hmac import compare_digest

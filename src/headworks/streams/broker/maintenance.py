@@ -5,8 +5,6 @@ Compaction rewrites whole segments, so it runs in a thread; only its last step r
 Read next: `log/retention.py` and `log/compaction_jobs.py` for the work on each partition.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections import deque

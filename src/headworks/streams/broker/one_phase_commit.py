@@ -18,8 +18,6 @@ Read next: `transaction_coordinator.py` for ordinary transactions, `protocol/tra
 `commit_throttle.py` for the commit rate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial

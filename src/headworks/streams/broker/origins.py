@@ -6,8 +6,6 @@ and their batches are stored unchanged.
 Read next: `model/cluster/origin.py`, and `system/health/sources/shared_keys.py` for the condition.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple

@@ -6,8 +6,6 @@ To register a handler:
     def delete_records(self, pending: PendingRequest) -> DeleteRecords.Response: …
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol, TypeVar
 

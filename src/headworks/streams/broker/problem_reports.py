@@ -4,8 +4,6 @@ In `runtime/broker/`, `troubles` lists corrupt data, `shortages` exhausted resou
 external listener, `rejected` incompatible clients, and `shared-keys` keys that several edge nodes write.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -7,8 +7,6 @@ records. Any other request flushes the buffer first, so pipelined requests take 
 Read next: `streams/log/joined_writes.py` for the writes, `fetch.py` for reads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from headworks.errors import Error, Refused, Unavailable

@@ -6,8 +6,6 @@ the quota. As in Apache Kafka, clients are throttled and never rejected.
 Read next: `usage.py`, which reports the usage of quotas and limits.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The positions of the declared readers (`streams/declared_readers.py`) in the partitions of this broker."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache

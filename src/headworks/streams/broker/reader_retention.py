@@ -7,8 +7,6 @@ so they report their own losses.
 Read next: `streams/retention_report.py`, `disk_pressure.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

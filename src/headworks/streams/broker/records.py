@@ -1,7 +1,5 @@
 """Handlers for ListOffsets, DeleteRecords and OffsetForLeaderEpoch. See `protocol/records.py` for semantics."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from headworks.errors import Error

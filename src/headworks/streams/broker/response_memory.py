@@ -8,8 +8,6 @@ to receive its response while others wait is disconnected; it may reconnect and 
 Called by `fetch.py`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

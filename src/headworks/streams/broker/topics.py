@@ -3,8 +3,6 @@
 The single node is the leader and only replica of every partition. Topic settings are in `configs.py`.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterable

@@ -15,8 +15,6 @@ Transactions that are open in a partition but unknown to the coordinator are end
 Stages use a faster path: `one_phase_commit.py`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import suppress

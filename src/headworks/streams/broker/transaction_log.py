@@ -4,8 +4,6 @@ The latest record of an id holds its complete state. If that record is corrupt, 
 Written by `transaction_coordinator.py` and `one_phase_commit.py`, in the format of `coordinator/stored_records.py`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 

@@ -4,8 +4,6 @@ The broker replaces it every few seconds if it has changed. `hw topic limits` an
 Read next: `quotas.py`.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

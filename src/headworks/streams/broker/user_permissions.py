@@ -5,8 +5,6 @@ transactional ids. They cannot create, alter or delete anything else. Denials us
 Internal topics such as `logs` must be granted by name, not by pattern. Guests may also create shared topics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Used by `embedded.py`. Read next: `topics.py`, which builds on these operations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from headworks.errors import Unavailable

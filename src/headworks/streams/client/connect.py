@@ -6,8 +6,6 @@
 confluent-kafka is an optional dependency, imported from here on demand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -4,8 +4,6 @@ It negotiates API versions on connecting, and sends each request in the newest v
 connection failure raises `Unavailable` and closes the connection. Owned by `embedded_cluster.py`.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Sequence

@@ -11,8 +11,6 @@ offsets were not committed are then redelivered to the new owner.
 Read next: `records.py`, and `broker/coordinator/group.py` for the coordinator.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import sys

@@ -1,7 +1,5 @@
 """Counts the dead letters that were neither redriven nor deleted."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Container, Sequence
 

@@ -5,8 +5,6 @@ A dead-letter topic must accept records of any size or timestamp; otherwise one 
 Read next: `dead_letters.py`, which defines the format.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

@@ -23,8 +23,6 @@ The original stays in the topic, so the redriven record is a copy that queries, 
 Pure. Used by `headworks/unit/topics.py`, `hw topic produce` and `redrive`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from operator import itemgetter

@@ -3,8 +3,6 @@
 Only the embedded broker keeps this information (`streams/log/deleted_spans.py`).
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection
 from contextlib import suppress

@@ -4,8 +4,6 @@ It implements `interface.py` by delegating to the modules that it imports. Read 
 manages the connection, and `records.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from headworks.errors import Error

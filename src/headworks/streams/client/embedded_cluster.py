@@ -7,8 +7,6 @@
 Not thread-safe. Read next: `records.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Self, TypeVar

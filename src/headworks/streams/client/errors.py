@@ -3,8 +3,6 @@
 Both clients use it.
 """
 
-from __future__ import annotations
-
 from headworks.errors import Conflict, Denied, Error, NotFound, Refused, Unavailable
 from headworks.streams.protocol import error_codes
 

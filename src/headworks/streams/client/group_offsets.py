@@ -3,8 +3,6 @@
 Used by `hw topic lag`, `hw topic reset` and metrics. Committing offsets is part of `interface.py`.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, TypeVar

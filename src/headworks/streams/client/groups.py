@@ -3,8 +3,6 @@
 Used by `embedded.py` and `consumer.py`. Read next: `group_offsets.py`, which builds on these operations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 

@@ -8,8 +8,6 @@ Each writer has a ring buffer in an anonymous file, which ends with its process.
 directory of the home announces it. The buffer begins with a table of its newest entries. Linux only.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import threading

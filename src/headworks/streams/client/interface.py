@@ -12,8 +12,6 @@ failures, `NotFound`, `Refused`, `Denied`, and `Conflict` after losing a race wi
 Clients are not thread-safe; `another` creates one for another thread. Read next: `topics.py`, `group_offsets.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType

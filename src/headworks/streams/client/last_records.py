@@ -1,7 +1,5 @@
 """Finds the last record that an edge node has delivered for each of some keys."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from headworks.model.cluster.origin import NODE_HEADER

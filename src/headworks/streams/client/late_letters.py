@@ -3,8 +3,6 @@
 A redrive cannot repair those windows, but a recompute from the time of the oldest such record can.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -3,8 +3,6 @@
 Used by `records.py`. Read next: `protocol/produce.py` and `protocol/fetch.py`, which explain the fields.
 """
 
-from __future__ import annotations
-
 from headworks.streams.protocol.api import Api
 from headworks.streams.protocol.fields import Message, int8, int16, int32, int64, many, raw, text
 

@@ -4,8 +4,6 @@ An external cluster needs up to a second to start reading a partition, so all pa
 batch serves all the offsets that it covers.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import NamedTuple

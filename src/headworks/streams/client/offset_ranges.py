@@ -1,7 +1,5 @@
 """Reads a range of offsets of one partition."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from headworks.streams.client.interface import KafkaClient, TopicPartition

@@ -10,8 +10,6 @@ the same partition as with Kafka's default partitioner.
 Read next: `messages.py`, and `consumer.py` for groups.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence

@@ -7,8 +7,6 @@ writes for Kafka's own tool to execute.
 Read next: `topics.py`, which creates the topics.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Retries operations while a broker is unavailable or leadership moves. The operations must be idempotent."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """Looks up the partitions and the id of a topic."""
 
-from __future__ import annotations
-
 from headworks.errors import Corrupt, NotFound, Unavailable
 from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import KafkaClient, TopicPartition

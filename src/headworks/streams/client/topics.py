@@ -6,8 +6,6 @@ broker, so they are omitted for external clusters.
 Called by the system process after a configuration was applied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any

@@ -8,8 +8,6 @@ An unfinished transaction is aborted by the next producer with the same id, or b
 stages, `hw topic redrive` and `headworks.unit.topics.transactions`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Homes keep their pinned copy of the recipe, so these arguments and variables must stay compatible.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

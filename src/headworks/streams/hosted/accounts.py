@@ -1,7 +1,5 @@
 """Makes the SCRAM users whose names start with `app_`, and their ACLs, match a list. Other users are not touched."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 confluent-kafka cannot reassign partitions or change the quorum, and Kafka's own tools cost a JVM start for each check.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import groupby
 

@@ -3,8 +3,6 @@
 A replacement has a new id, so an empty disk never votes or leads in the name of a member that had data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from ctypes import c_int16
 

@@ -3,8 +3,6 @@
 The formats are those of `RegisterBrokerRecord.json` and `VotersRecord.json` in Kafka's jars.
 """
 
-from __future__ import annotations
-
 import base64
 import struct
 import time

@@ -6,8 +6,6 @@ then replicates them. Offsets do not change, so positions stay valid wherever th
 Read next: `segments.py`; the command is in `operations/topics/migration.py`.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Requests that inspect and change a KRaft quorum (KIP-853). The embedded broker does not serve them."""
 
-from __future__ import annotations
-
 from uuid import UUID
 
 from headworks.streams.protocol.api import Api

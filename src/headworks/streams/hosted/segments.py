@@ -4,8 +4,6 @@ A producer cannot reproduce the gaps that retention, compaction and transactions
 log that has them. Batches lose their producer ids, which Kafka would assign again, and hence their transactions.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from collections.abc import Iterator

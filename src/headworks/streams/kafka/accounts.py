@@ -1,7 +1,5 @@
 """SCRAM users and their ACLs in Apache Kafka. Used by `system/cluster/edge/edge_kafka.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
 from typing import Any

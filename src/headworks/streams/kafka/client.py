@@ -4,8 +4,6 @@ librdkafka discovers brokers, leaders and coordinators, and waits for them. Read
 `consumer.py`, and `streams/client/interface.py` for the contract.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import time

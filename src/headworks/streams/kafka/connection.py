@@ -13,8 +13,6 @@ The applied configuration stores a connection as one string (`url`), with `${fil
 Read next: `config/building/cluster.py`, which builds it from `platform.yaml`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from typing import Any

@@ -7,8 +7,6 @@ librdkafka evicts a member that does not poll regularly. A background thread the
 processing time is unlimited. Whatever it receives is kept for the next `read`.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

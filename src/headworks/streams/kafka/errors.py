@@ -4,8 +4,6 @@ Protocol error codes mean the same as in the built-in client; librdkafka adds ne
 connection errors that librdkafka reports out of band.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ twice; otherwise the affected partitions are reassigned at the requested offsets
 a second while each broker gets one request every five seconds.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator, Mapping, Sequence

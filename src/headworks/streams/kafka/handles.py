@@ -8,8 +8,6 @@ dead coordinator if the lookup of its successor fails, and then waits for that b
 destroyed in the background, and abandoned if that does not finish.
 """
 
-from __future__ import annotations
-
 import _thread
 import atexit
 import ctypes

@@ -4,8 +4,6 @@ librdkafka retries idempotently, so each batch is written once and in order. Key
 with Kafka's default partitioner, and others to a random one.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

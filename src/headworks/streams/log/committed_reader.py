@@ -9,8 +9,6 @@ undecided transaction. A marker counts before it is synced, because it only repe
 is the open files; the caller tracks the offset.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

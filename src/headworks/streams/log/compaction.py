@@ -12,8 +12,6 @@ A batch that loses nothing keeps its bytes; others are rewritten uncompressed. B
 left alone. `log_cleaner.py` applies this to files.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping, Sequence

@@ -7,8 +7,6 @@ Called by `log.py`. Read next: `compaction.py` (the rules), `log_cleaner.py` (re
 (deletion by age and size).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from pathlib import Path
 from typing import Protocol

@@ -4,8 +4,6 @@ Keys and values use Kafka's encoding, so standard lag tools can read them. The s
 `broker/coordinator/stored_records.py`.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from functools import lru_cache

@@ -7,8 +7,6 @@ Spans end at the positions of stages, so the loss of a stopped archive is known 
 it is limited, and records are decoded only if a stage has missed them. Read next: `streams/client/deletions.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from itertools import pairwise

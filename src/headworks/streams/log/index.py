@@ -8,8 +8,6 @@ point for a scan.
 The same `Indexer` runs when a segment is written and when its indexes are rebuilt, so the results are identical.
 """
 
-from __future__ import annotations
-
 import struct
 
 from headworks.streams.log.record_batch import BatchHeader

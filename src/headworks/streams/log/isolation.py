@@ -4,8 +4,6 @@ Control batches are never shown. Records of an aborted transaction lie between i
 with those of other producers, so the producer id identifies them, as in every Kafka client.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from headworks.errors import Corrupt

@@ -7,8 +7,6 @@ depends on whether the previous write succeeded.
 Read next: `validation.py`, which validates the batches, and `partition.py`, which writes them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -17,8 +17,6 @@ Calls block on disk I/O, so asyncio code must make them in a thread. Other proce
 `reader.py`. `retain` measures ages on the home's timeline, so a clock step expires nothing.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

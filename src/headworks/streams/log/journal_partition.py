@@ -5,8 +5,6 @@ no notifications: `refresh` polls cheaply, and `Log.refresh` calls it for each j
 implements the read half of `Partition`'s API. Read next: `reader.py`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NoReturn
 

@@ -5,8 +5,6 @@ batch that spans its offsets (`recovery/quarantine.py`). `read` skips that batch
 that a caller can report the number of missing records.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from itertools import pairwise

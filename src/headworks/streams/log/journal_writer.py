@@ -3,8 +3,6 @@
 Used by the journals of the system process, the reports of units and the copy of the values.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -19,8 +19,6 @@ Read next: `partition.py`, `journal_partition.py` (another process's journal as 
 and `redo_log.py` (one sync for many small appends).
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterable, Mapping

@@ -8,8 +8,6 @@ partial result.
 Read next: `compaction.py`, which decides which records to keep.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -9,8 +9,6 @@ Exhaustion is transient. Functions that open files here raise `Unavailable` with
 retries later. A failed sync is never transient, whatever its errno, because it leaves the disk in an unknown state.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -10,8 +10,6 @@ Read next: `segments.py` (storage), `validation.py` and `producer_state.py` (wri
 coalescing) and `log.py` (all partitions).
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -10,8 +10,6 @@ The log start moves when a client or retention deletes records. It cannot be der
 before files are removed. That file is allocated with the first record, so that deletion needs no free space.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from contextlib import suppress

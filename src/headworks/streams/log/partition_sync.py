@@ -12,8 +12,6 @@ A *conditional batch* must not survive a power cut without certain records of ot
 back at any time, so its magic byte stays invalid until those are durable. Recovery truncates it like a torn write.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections import deque

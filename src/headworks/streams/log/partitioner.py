@@ -1,7 +1,5 @@
 """The partition that Kafka's own clients choose for a key. Pure."""
 
-from __future__ import annotations
-
 import struct
 
 

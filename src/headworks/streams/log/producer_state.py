@@ -12,8 +12,6 @@ All this state can be rebuilt by replaying the batch headers; a snapshot (`encod
 `partition.py`.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import deque
 from collections.abc import Callable, Collection, Iterator

@@ -8,8 +8,6 @@ segment, where it is treated as an unfinished write and ignored. A missing segme
 Read next: `journal.py`, the writer, which uses this code for its own reads.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path

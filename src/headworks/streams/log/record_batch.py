@@ -14,8 +14,6 @@ A batch is built in two steps, so that the slow one needs no lock: `pack` encode
 the header and offset. Read next: `index.py`, which locates batches in a file, and `journal.py`.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Callable, Iterable, Sequence

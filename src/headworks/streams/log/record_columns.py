@@ -6,8 +6,6 @@ A pass over a large batch mostly waits for memory. Code that handles whole batch
 Read next: `records/frames.py`, which adds the columns that are derived from these.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat
 from operator import itemgetter

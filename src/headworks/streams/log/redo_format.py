@@ -4,8 +4,6 @@ Each checkpoint starts a new generation with a random id. Frames begin with that
 generation nor the records inside a frame can be mistaken for one. Specification: docs/contributors/formats/topics.md.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

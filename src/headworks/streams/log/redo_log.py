@@ -10,8 +10,6 @@ directly. Thread-safe; its lock is taken before that of a partition.
 The format: `redo_format.py`. After a crash: `recovery/redo_replay.py`. The caller: `sync_threads.py`.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterable

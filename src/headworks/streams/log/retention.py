@@ -4,8 +4,6 @@ The active segment is never deleted, so it is rolled when it is due; otherwise a
 indefinitely. Ages ignore clock steps (`foundation/timeline.py`). Called by `log.py`. Read next: `compaction_jobs.py`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from itertools import islice
 

@@ -6,8 +6,6 @@ examines only the tail, mostly beyond the recovery point (`recovery/scan.py`). A
 from the intact records. Segments are rolled and removed by `journal.py` and `segments.py`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Sequence

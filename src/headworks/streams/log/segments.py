@@ -11,8 +11,6 @@ ever assigned.
 `partition.py` is responsible for durability.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

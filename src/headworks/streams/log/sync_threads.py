@@ -10,8 +10,6 @@ Partitions with a small tail share one sync of the redo log instead (`redo_log.p
 A failed sync is fatal: the state of the disk is unknown, and a retry could falsely report success.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

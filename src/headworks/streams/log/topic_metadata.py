@@ -6,8 +6,6 @@ complete. A topic with corrupt metadata is unavailable until the file is repaire
 next: `topic_settings.py`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

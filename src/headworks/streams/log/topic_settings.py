@@ -13,8 +13,6 @@ or `segment.ms` is set.
 `topic_metadata.py` stores the settings.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Container, Mapping
 from typing import Any, NamedTuple

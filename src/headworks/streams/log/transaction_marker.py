@@ -1,7 +1,5 @@
 """The control batch that commits or aborts a transaction in a partition. Pure."""
 
-from __future__ import annotations
-
 import struct
 
 import google_crc32c

@@ -8,8 +8,6 @@ producer can resend the others.
 Called by `partition.py`. `producer_state.py` checks sequence numbers.
 """
 
-from __future__ import annotations
-
 import struct
 from itertools import islice
 

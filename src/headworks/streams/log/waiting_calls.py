@@ -1,7 +1,5 @@
 """Callbacks that wait for new records to become visible in a partition."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Callable

@@ -6,8 +6,6 @@ broker's version from its APIs, and would otherwise assume Kafka 0.11.
 Handled by `broker/administration.py`.
 """
 
-from __future__ import annotations
-
 from headworks.streams.protocol.api import Api, TopicPartitions, TopicResult
 from headworks.streams.protocol.fields import Message, boolean, int8, int16, int32, int64, many, raw, text
 

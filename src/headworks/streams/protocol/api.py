@@ -7,8 +7,6 @@
 `registry.py` collects all APIs. The broker marks each handler with `@handles(Heartbeat)`.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from typing import Any, ClassVar, NamedTuple

@@ -1,7 +1,5 @@
 """Requests to describe and alter topic settings, and to describe a few broker settings."""
 
-from __future__ import annotations
-
 from headworks.streams.protocol.api import Api
 from headworks.streams.protocol.fields import Message, boolean, int8, int16, int32, many, text
 

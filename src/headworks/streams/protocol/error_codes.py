@@ -1,7 +1,5 @@
 """Kafka error codes, and the mapping from Headworks errors to them. Pure."""
 
-from __future__ import annotations
-
 from headworks.errors import Corrupt, Error, Unavailable
 
 NONE = 0

@@ -10,8 +10,6 @@ From version 13 on, requests and responses name topics by their ids.
 Omitted: fetch sessions (the session id is 0, so clients always list all partitions) and follower fetching.
 """
 
-from __future__ import annotations
-
 import struct
 from functools import partial
 from typing import Any, NamedTuple

@@ -14,8 +14,6 @@ message and version. Any invalid input raises `Refused("malformed")`.
 `api.py` associates messages with APIs. Produce and Fetch are hot paths and have their own codecs.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from functools import cache

@@ -11,8 +11,6 @@ gets a buffer, which grows as data arrives, so that a client cannot reserve memo
 views, valid until the next call.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 The state machine is in `broker/coordinator/group.py`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from headworks.streams.protocol.api import Api, TopicPartitions, TopicResult

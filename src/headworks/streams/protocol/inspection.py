@@ -5,8 +5,6 @@ quotas and passwords cannot be changed by clients, but some tools query them fir
 response for a cluster without an authorizer, or an empty list.
 """
 
-from __future__ import annotations
-
 from headworks.streams.protocol.api import Api, TopicPartitions, TopicResult
 from headworks.streams.protocol.fields import Message, boolean, int8, int16, int32, int64, many, text
 

@@ -1,7 +1,5 @@
 """SASL authentication requests. Passwords are verified in `streams/scram.py`."""
 
-from __future__ import annotations
-
 from headworks.streams.protocol.api import Api
 from headworks.streams.protocol.fields import Message, int16, int64, many, raw, text
 

@@ -7,8 +7,6 @@ gets the original offset. Transactional records are accepted only for partitions
 Omitted: versions 0 to 2 are read and answered with UNSUPPORTED_VERSION; version 12 and later (KIP-890).
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from itertools import groupby

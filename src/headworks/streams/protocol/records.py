@@ -1,7 +1,5 @@
 """Requests that look up offsets and delete records. Reading is in `fetch.py`."""
 
-from __future__ import annotations
-
 from headworks.streams.protocol.api import Api
 from headworks.streams.protocol.fields import Message, boolean, int8, int16, int32, int64, many, text
 

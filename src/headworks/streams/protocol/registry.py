@@ -3,8 +3,6 @@
 All are advertised, except for Headworks extensions. Importing `broker/broker.py` fails if an API has no handler.
 """
 
-from __future__ import annotations
-
 from types import ModuleType
 
 from headworks.streams.protocol import (

@@ -3,8 +3,6 @@
 Settings: `configs.py`.
 """
 
-from __future__ import annotations
-
 from uuid import UUID
 
 from headworks.streams.protocol.api import Api, TopicPartitions

@@ -3,8 +3,6 @@
 Omitted: the versions for transaction protocol 2 (KIP-890), and inter-broker versions.
 """
 
-from __future__ import annotations
-
 from headworks.streams.protocol.api import Api, TopicPartitions, TopicResult
 from headworks.streams.protocol.fields import Message, boolean, int16, int32, int64, many, raw, text
 

@@ -4,8 +4,6 @@ A server exchanges all records with each other server when it starts and after e
 a revocation also works while the cluster store is down. Edge nodes take no part: their grants are their own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

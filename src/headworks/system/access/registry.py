@@ -3,8 +3,6 @@
 Each change is durable before it takes effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

@@ -4,8 +4,6 @@ It runs after each change, and sleeps while there are no problems. It does not w
 so alerts are raised and sent even while the store is not writable.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Sequence

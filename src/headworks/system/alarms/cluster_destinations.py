@@ -6,8 +6,6 @@ together with the declaring server. Edge nodes take no part. A cluster without d
 Read next: `core/alarms/notifications.py`, which selects the declarations that apply, and `notifier.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """Runs a blocking delivery attempt without letting a stalled receiver hold up the system process."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The alarms that have ended without an acknowledgement. As in ISA-18.2, they stay listed until they get one."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 
 from headworks.core.alarms.episode_history import episode_shape

@@ -4,8 +4,6 @@ Each change appends the whole episode, and the last record of an ID wins. A comp
 segments before it deletes the old ones, so a crash or a backup at any instant has every episode.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ A server contacts a node if it has changes for it, if that node has returned or 
 reads the history. Otherwise there is no traffic. The decisions are in `core/alarms/episode_exchange.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection

@@ -3,8 +3,6 @@
 The decisions are in `core/alarms/`. Read next: `episode_replication.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from copy import deepcopy

@@ -3,8 +3,6 @@
 They become alerts but not conditions, so `hw status` and the metrics stay short during a flood.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The heartbeat: requests `alerts.heartbeat` periodically, but only while the platform does its work."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

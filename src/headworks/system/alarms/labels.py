@@ -1,7 +1,5 @@
 """The labels of an alarm, by which routes and silences select it. They are those of its device."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from headworks.model.alarms.rules import Alarm, AlarmDetail, Violation, rule_unit, split_alarm_id

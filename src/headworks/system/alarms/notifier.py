@@ -7,8 +7,6 @@ A server that has inherited its destinations (`cluster_destinations.py`) lets th
 firewall, or a receiver on that server's loopback interface, may admit no other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

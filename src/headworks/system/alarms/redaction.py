@@ -1,7 +1,5 @@
 """Removes this node's secrets from the alerts and episodes that another node or a viewer receives."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TypeVar
 

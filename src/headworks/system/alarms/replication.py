@@ -5,8 +5,6 @@ direct, so operators can still silence the alert about a failed cluster store. W
 traffic. The decisions are in `core/alarms/alert_exchange.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 

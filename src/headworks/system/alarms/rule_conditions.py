@@ -1,7 +1,5 @@
 """Conditions for the alarms that alert rules report (`stage/alarms/alert_rule.py`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

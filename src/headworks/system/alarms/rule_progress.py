@@ -4,8 +4,6 @@ The reports arrive over different channels, and are resent after a reconnect, so
 times only grow during a run, so the greater ones are the newer.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from headworks.model.alarms.rules import RuleProgress

@@ -3,8 +3,6 @@
 Read next: `core/alarms/alerts.py` for the first, and `core/alarms/notification_routes.py` for the second.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace

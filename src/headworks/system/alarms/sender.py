@@ -3,8 +3,6 @@
 Imported on first use, because most platforms never need the SMTP and HTTP clients.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Open alerts as the API represents them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection
 

@@ -10,8 +10,6 @@ Each module in this package is named after a resource and declares its endpoints
 serves the socket.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Container
 from typing import Any
 

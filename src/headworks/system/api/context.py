@@ -1,7 +1,5 @@
 """The components of the system process, as passed to API handlers. Created by `serving.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks import names

@@ -9,8 +9,6 @@ The docstring's first paragraph is the summary, and the return type is the respo
 declarations.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 import pkgutil

@@ -1,7 +1,5 @@
 """Long polling: delays a response until there is something new."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

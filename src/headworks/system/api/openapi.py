@@ -1,7 +1,5 @@
 """Generates the OpenAPI document and the table in docs/reference/api.md from the endpoint declarations."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import Any

@@ -4,8 +4,6 @@ Secrets are removed before any search. Otherwise a filter could reveal them char
 their number, or where the response ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from headworks.foundation.redact import Redactor

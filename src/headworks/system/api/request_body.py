@@ -1,7 +1,5 @@
 """Helpers for reading a request's body and query parameters, and for identifying its sender."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TypeVar
 from urllib.parse import unquote

@@ -4,8 +4,6 @@ Each query response declares its schema (`hw.<noun>/<version>`), and fields are 
 `_at` are wall-clock seconds since the epoch, whichever clock they were measured on.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

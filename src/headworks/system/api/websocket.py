@@ -4,8 +4,6 @@ Messages are JSON objects with a `type`, defined in `supervision/live.py` for us
 Each connection has a bounded queue that drops its oldest message, so a slow client cannot delay the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence

@@ -6,8 +6,6 @@ streams events, replaying those it retains, so nothing is missed while either pr
 Next: `messages.py` (boot's messages as events), `system/runs/effects.py` (requests to boot).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress

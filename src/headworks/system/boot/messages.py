@@ -6,8 +6,6 @@ are applied again. Replayed alarms are skipped, because acting on them twice wou
 Next: `connection.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Literal
 

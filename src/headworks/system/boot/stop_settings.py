@@ -7,8 +7,6 @@ commit, and for all runs after connecting, so a restart of either process loses 
 Used by `assemble.py`, by `system/runs/effects.py` on each start, and by the API before it responds to `apply`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Turns a change into a redacted history event of bounded size, and matches such events. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from fnmatch import fnmatchcase

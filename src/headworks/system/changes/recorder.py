@@ -1,7 +1,5 @@
 """Writes changes to the history, and limits the routine ones so that they cannot evict the rest."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -3,8 +3,6 @@
 Both are derived from the stored state on every node, so neither depends on the client that started the deployment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ until usage is at 70 %: `removable.py` lists the candidates, and `core/cleanup.p
 the platform's health reports it (`system/health/platform.py`). `api/monitoring/disk.py` serves the measurements.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -2,8 +2,6 @@
 the query cache.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

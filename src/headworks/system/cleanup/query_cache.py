@@ -1,7 +1,5 @@
 """Deletes entries of the query cache (`historian/queries/cache.py`), which is safe at any time."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Applies the retention policy of `core/releases/release_history.py` to the release directories of this node."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

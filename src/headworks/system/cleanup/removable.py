@@ -4,8 +4,6 @@ Marked or in-use data, the target of `hw rollback`, topics, the store, secrets a
 `core/cleanup.py` decides the order.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path

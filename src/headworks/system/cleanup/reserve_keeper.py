@@ -3,8 +3,6 @@
 Also runs with `health: off`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

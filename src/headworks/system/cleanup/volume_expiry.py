@@ -1,7 +1,5 @@
 """Deletes old files from volumes with `expire:`. It never wakes up on a node without such volumes."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

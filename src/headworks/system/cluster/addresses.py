@@ -9,8 +9,6 @@ appear to be down. They accept the new address only after authenticating the fir
 Used by `membership.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

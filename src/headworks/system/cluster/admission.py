@@ -12,8 +12,6 @@ If a join is interrupted or its response is lost, the machine can retry with the
 connected is removed first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

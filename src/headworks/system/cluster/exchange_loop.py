@@ -7,8 +7,6 @@ A node that is unavailable is retried while it may be running. A node that is do
 its version is older, is not: its return or update changes the member list, which starts a new round.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import wraps

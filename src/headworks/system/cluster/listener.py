@@ -11,8 +11,6 @@ which the oldest is dropped.
 Boot holds a duplicate of the listening socket, so connections queue while the system process is replaced.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -7,8 +7,6 @@ Each node watches both prefixes and saves the result to a file, so it can authen
 even after a restart. Liveness is unknown during an outage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

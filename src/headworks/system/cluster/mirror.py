@@ -6,8 +6,6 @@ compressed, so that an assignment with thousands of units fits in one entry.
 Used by `apps/assignment.py` and `apps/leader.py`, among others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections.abc import Callable

@@ -9,8 +9,6 @@ Idle connections are pooled, so a later request takes one round trip instead of 
 Used by `system/api/forwarding/all_nodes.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Mapping

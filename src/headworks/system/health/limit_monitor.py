@@ -3,8 +3,6 @@
 Tasks are exempt: throttling a batch job is intended, and a killed task already raises an alert.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from headworks.core.health.unit_limits import oom_faults, saturation_faults

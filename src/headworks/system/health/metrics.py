@@ -5,8 +5,6 @@ Served by `api/monitoring/metrics.py`.
 Kernel counters are exported as counters, so that Prometheus calculates the rates. `health: off` disables them all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from headworks.model.health.machine_readings import FileSystem, Machine, NetworkInterface

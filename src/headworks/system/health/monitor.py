@@ -7,8 +7,6 @@ Readings come from `host/machine/` and are evaluated by `core/health/`. Callers 
 hundred open pages cost no more than one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

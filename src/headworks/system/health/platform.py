@@ -1,7 +1,5 @@
 """The health of Headworks' own components: the store, and the broker or Kafka cluster."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Sequence
 

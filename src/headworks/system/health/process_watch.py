@@ -14,8 +14,6 @@ The processes of a user's own units are only reported. Limits count checks inste
 machine costs one at most. Read next: `core/health/process_failures.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -5,8 +5,6 @@ broker run once a minute, and before each response that shows conditions. Only t
 `health:`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Iterator

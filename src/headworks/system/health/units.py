@@ -4,8 +4,6 @@ A unit is healthy if a user stopped it or if it is just starting. A crashing uni
 it promptly, and has failed once it reaches its restart limit.
 """
 
-from __future__ import annotations
-
 from headworks.core.supervision import rollout
 from headworks.model.health.tree import HealthPart, HealthState, group
 from headworks.model.state import Instance, Status

@@ -1,7 +1,5 @@
 """The health group `volumes`, which exists only if a unit on this node uses a volume."""
 
-from __future__ import annotations
-
 import os
 import time
 from functools import partial

@@ -7,8 +7,6 @@ downtime. Writes are deferred, because the journals only serve users who inspect
 Called by `system/boot/connection.py` (events) and `system/runs/effects.py` (requests).
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Its entries are history events with their own retention, so that the events of b
 not derived from the loop's state, so they are appended directly. Written by `changes/recorder.py`.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

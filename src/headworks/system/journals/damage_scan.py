@@ -10,8 +10,6 @@ A corrupt store history is compacted away. `startup/store_repair.py` has already
 Used by `serving.py` and `api/monitoring/platform.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import closing, suppress

@@ -10,8 +10,6 @@ docs/contributors/formats/system-journals.md. Called by `system/loop/state_store
 `api/events/events.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -7,8 +7,6 @@ Format: docs/contributors/formats/system-journals.md.
 Written by `system/health/monitor.py` and read by `api/monitoring/health.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections.abc import Iterable

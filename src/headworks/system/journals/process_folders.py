@@ -13,8 +13,6 @@ Formats: docs/contributors/formats/process-folders.md. Used by `runtime_plans.py
 `headworks.session`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any

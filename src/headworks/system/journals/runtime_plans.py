@@ -9,8 +9,6 @@ These are copies for users and topic consumers; the store and boot are authorita
 coalesced. Sessions store their plans in the same format (`process_folders.py`). Created by `assemble.py`.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -11,8 +11,6 @@ their current values, and the deletions in the gap are lost.
 Created by `assemble.py`. `streams/broker/journal_topics.py` exposes the journal as a topic.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

@@ -5,8 +5,6 @@ turn to `state_store.py` and `runs/effects.py`. `state` is always the last commi
 probes and starts are derived from it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable

@@ -18,8 +18,6 @@ Called by `state_store.py`, by `api/data/store.py` to read an entry, and by `sys
 ones.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Mapping
 from hashlib import blake2b

@@ -7,8 +7,6 @@ transaction before any is executed. And each effect is idempotent by its ID: the
 The simulation (tests/simulation) runs this function with its own `LoopIO`.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from headworks.core.turn import Turn, step

@@ -11,8 +11,6 @@ Values may have any size: large ones are chunked (`large_entries.py`), and a tur
 limit is split into several transactions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -4,8 +4,6 @@ An unexpected exception in a task ends the process, and boot restarts it. That i
 task.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress

@@ -4,8 +4,6 @@ The importing process has `model.health` and `model.releases` loaded as plain mo
 new sender can import their submodules only if they get a search path.
 """
 
-from __future__ import annotations
-
 import os
 
 from headworks import model

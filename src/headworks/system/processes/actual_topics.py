@@ -1,7 +1,5 @@
 """Looks up the actual retention of topics, before a declaration replaces it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Collection

@@ -12,8 +12,6 @@ contrast, `/app/<app>/processes` is part of the state (`model/codec.py`).
 Created by `system/assemble.py`; `dropped_archives.py` signals directory changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -8,8 +8,6 @@ Read next: `own_process.py` (supervision), `headworks/streams/__main__.py` (the 
 `system/processes/declared_topics.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Passwords stay in their files. The broker receives keys derived from them (`stre
 password changes. Read next: `streams/access.py`, the file's schema.
 """
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 

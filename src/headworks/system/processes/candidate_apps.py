@@ -6,8 +6,6 @@ belongs to no app yet. `hw app ls` lists it under the name in its `app.yaml`, an
 Used by `api/deployment/apps.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import Path

@@ -5,8 +5,6 @@ It runs if `console:` is configured, or once `hw console` has requested it. Like
 Read next: `own_process.py` (supervision), `headworks/console/` (the process), `system/access/` (authentication).
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

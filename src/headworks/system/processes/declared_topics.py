@@ -6,8 +6,6 @@ schema version is stored in a file, so that `hw apply` can compare the next one 
 Read next: `headworks/streams/client/topics.py` (declaring topics), `processes/broker.py` (locating the broker).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -7,8 +7,6 @@ time, oldest first. The process survives a restart of the system process, which 
 Read next: `operations/releases/deployment.py`, which that process runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterator, Sequence

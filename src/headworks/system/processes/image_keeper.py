@@ -1,7 +1,5 @@
 """Pulls missing images in the background, as after a restore, and removes unused images and leftover containers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -7,8 +7,6 @@ restarted with backoff. One that hangs, or has outdated code or settings, is rep
 `broker.py` and `sessions.py` define such processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -4,8 +4,6 @@ The file also keeps what the configuration does not show: the groups that stages
 on variables, and the groups that units have registered.
 """
 
-from __future__ import annotations
-
 import hashlib
 import threading
 from collections.abc import Iterable, Mapping

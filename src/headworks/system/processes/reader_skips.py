@@ -5,8 +5,6 @@ records just in time, so a skip is only suspected. Checks become more frequent b
 case rare.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import inf
 from typing import NamedTuple

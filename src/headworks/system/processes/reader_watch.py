@@ -4,8 +4,6 @@ The embedded broker writes a report (`streams/retention_report.py`); other broke
 watch also passes the groups of running stages and of the cluster to the registry (`reader_registry.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 import time

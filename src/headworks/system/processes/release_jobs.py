@@ -6,8 +6,6 @@ Boot starts them, so they survive the system process, and its successor adopts t
 Used by `dropped_archives.py`, `release_repair.py` and `system/cluster/apps/release_fetch.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

@@ -7,8 +7,6 @@ restarts services that may still be working.
 Read next: `host/releases/defects.py`, `operations/releases/rebuilding.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from pathlib import Path

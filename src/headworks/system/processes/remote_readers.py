@@ -4,8 +4,6 @@ Another node's embedded broker only needs their names, and then treats them like
 concept of declared readers, so their offsets are compared with its topics from outside. All calls block.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping

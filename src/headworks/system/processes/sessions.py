@@ -7,8 +7,6 @@ session again with the same ID and token, and the new process restores its timer
 Used by `api/frontends/sessions.py`. The session itself is in `headworks/session/`.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from math import inf

@@ -1,7 +1,5 @@
 """Runs the SQL endpoint (`historian/endpoint/`) while `sql:` is configured, and reports its faults."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 They are saved, so that a restart resets neither the backoff nor the delay that an authority has requested.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@
 the challenge.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -4,8 +4,6 @@ Paths are relative to the tier's working directory: under root, the workers drop
 traverse the home.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from math import ceil
 

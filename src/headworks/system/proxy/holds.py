@@ -5,8 +5,6 @@ and the router then repeats each one once through its own socket, which by now l
 reaches a service twice. If the system process dies meanwhile, the requests get status 503.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Collection

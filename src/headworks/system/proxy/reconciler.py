@@ -3,8 +3,6 @@
 Each pass derives everything from the state and from nginx, so a new system process continues where the last one died.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import shlex

@@ -6,8 +6,6 @@ that issued it. In a cluster, one node orders it (`published.acme_orderers`), an
 Read next: `acme_order.py`, `acme_failures.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import time

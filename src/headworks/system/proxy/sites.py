@@ -4,8 +4,6 @@ nginx rejects a whole configuration for one occupied port or bad certificate. Ch
 to the service that causes it. Everything here blocks: call it in a thread.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Mapping, Sequence

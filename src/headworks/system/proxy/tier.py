@@ -1,7 +1,5 @@
 """One nginx of the proxy: its supervised process, and the configuration that it has loaded."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

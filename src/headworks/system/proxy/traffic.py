@@ -3,8 +3,6 @@
 The lines belong to a pseudo-unit, `NAME-requests`. In the service's own log, a client could satisfy its log checks.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -4,8 +4,6 @@ Every exchange returns the member reports of the other node and repairs whicheve
 replicated services makes no requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Validates and commits changes to definitions."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Collection

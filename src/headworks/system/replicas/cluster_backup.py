@@ -5,8 +5,6 @@ replicated services do, and stays there if the declaring server is lost. A serve
 tasks from that definition.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

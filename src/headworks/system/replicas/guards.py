@@ -1,7 +1,5 @@
 """Keeps operator requests from breaking a quorum. Signals bypass the API, so a machine shutdown is never blocked."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

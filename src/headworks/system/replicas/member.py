@@ -6,8 +6,6 @@ Restarts are mutually exclusive without a lock service: a member first reports i
 others, and proceeds only if all are `synced`. Two members that try at once both back off.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

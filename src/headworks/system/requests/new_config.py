@@ -1,7 +1,5 @@
 """The request to apply a configuration: the body of PUT /v1/config, and of the file for the next start."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.model.specs import PlatformSpec

@@ -3,8 +3,6 @@
 `validate.py`, `validate_release.py` and `hw plan` reject such a change.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ A chain ends after `REQUEST_TTL` requests, so that triggers cannot start each ot
 Called by `api/supervision/requests.py`, `api/deployment/config.py` and `startup/next_config.py`.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Mapping, Sequence

@@ -8,8 +8,6 @@ If the check hangs, as on an unreachable network drive, the request is accepted 
 Called by `api/supervision/requests.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

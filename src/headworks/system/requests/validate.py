@@ -8,8 +8,6 @@ therefore checks the loop's preconditions, then calls its pure functions as a dr
 Called by `api/supervision/requests.py`, `api/deployment/config.py` and `startup/next_config.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator

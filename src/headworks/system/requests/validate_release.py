@@ -6,8 +6,6 @@ combination is tested here, so a release that cannot be rolled out changes nothi
 Called by `api/deployment/apps.py`. `named` validates the release's metadata.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

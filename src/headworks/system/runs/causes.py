@@ -8,8 +8,6 @@ Such tasks usually send alerts, and may run as a user who cannot read the secret
 They are built in a thread, for the file that `run_input.py` writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ A load runs between a successful readiness check and the `RunReady` event (`prob
 published ports wait for it. A failed or interrupted load fails the run; the next run starts over.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ The dump is passed as stdout or stdin, so the unit's user needs no access to the
 process and the others in `hw backup`, which reads the search paths that the system process has published.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -7,8 +7,6 @@ started, and the loop derives it from the state again after reconnecting.
 Next: `spawn_request.py` and `hooks/` (setting up a run), `system/boot/connection.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future

@@ -11,8 +11,6 @@ Unused sockets are closed after a run exits (`ended`), and when their unit is re
 longer declares them (`close_unwanted`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

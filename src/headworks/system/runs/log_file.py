@@ -4,8 +4,6 @@ The copy is made inside the run, by `tee`. So the file is opened with the unit's
 while the system process is down. The shell replaces itself with the program, which keeps the run's PID.
 """
 
-from __future__ import annotations
-
 # `tee` ignores stop signals, and ends when the program closes its output. It is orphaned, so that a program that waits
 # for all its children does not wait for it.
 _SCRIPT = """

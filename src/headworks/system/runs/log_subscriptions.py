@@ -4,8 +4,6 @@
 or for a live client.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

@@ -7,8 +7,6 @@ wait for the service, so they are covered too.
 Read next: `host/port_owners.py` identifies listeners; `system/processes/broker.py` guards the broker's port.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -8,8 +8,6 @@ further starts of that instance fail immediately, so each instance blocks at mos
 Used by `effects.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -8,8 +8,6 @@ configured interval, staggered against other units. Each unit has one probe in f
 results go to the loop, which acts on them. `host/probe.py` executes a probe.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import zlib

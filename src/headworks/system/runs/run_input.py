@@ -10,8 +10,6 @@ Each preparation rewrites the file from the topic, so a repeated start gets the 
 run's exit is committed. Used by `hooks/standard.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path

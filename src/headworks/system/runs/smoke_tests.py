@@ -7,8 +7,6 @@ since a ready program may still be warming up. Only a response from the run itse
 Read next: `probe_schedule.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Iterable

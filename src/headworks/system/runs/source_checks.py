@@ -6,8 +6,6 @@ the last wave, because an earlier one may leave a source without the service tha
 Read next: `signals/baseline.py` compares; `core/releases/upgrade_gate.py` waits for the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress

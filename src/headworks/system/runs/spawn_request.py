@@ -7,8 +7,6 @@ safely.
 Next: `headworks/config/run_environment.py` (the environment of a run), `effects.py` (the caller).
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import os

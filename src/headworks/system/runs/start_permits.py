@@ -3,8 +3,6 @@
 `effects.py` requests permits, and `system/cluster/leases/unit_leases.py` grants them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable

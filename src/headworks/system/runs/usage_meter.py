@@ -4,8 +4,6 @@ Requests within a second share one measurement, so a hundred clients cost no mor
 between two samples; a run's first sample shows its average since it started.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable

@@ -7,8 +7,6 @@ number of files and services.
 Read next: `core/scheduling/changed_files.py`, which acts on the reports.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -9,8 +9,6 @@ during a leader change.
 Read next: `streams/kafka/fetcher.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path

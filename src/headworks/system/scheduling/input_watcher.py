@@ -8,8 +8,6 @@ Read next: `topic_records.py` for topics, `new_files.py` for directories, `syste
 receives its input.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

@@ -11,8 +11,6 @@ Marks of deleted files are dropped once they are the majority.
 Called by `input_watcher.py`, in a thread. Read next: `host/folder_scanner.py`.
 """
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 

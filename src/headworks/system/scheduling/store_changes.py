@@ -6,8 +6,6 @@ compacted, the current entries are compared instead, and only deletions can be m
 be watched, because every turn of the loop changes some.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from headworks.errors import Conflict

@@ -3,8 +3,6 @@
 Read next: `topic_source.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

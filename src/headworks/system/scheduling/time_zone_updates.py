@@ -5,8 +5,6 @@ The loop caches many results of the old rules, so this process exits and boot st
 Called by `__main__.py`. Read next: `schedules/zones.py`, which reads the rules.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zoneinfo
 from collections.abc import Callable, Iterator

@@ -7,8 +7,6 @@ Called by `input_watcher.py`, in a thread, and by `system/runs/run_input.py`. Re
 the records.
 """
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Container, Iterable, Iterator

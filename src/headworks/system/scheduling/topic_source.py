@@ -7,8 +7,6 @@ that distinguishes a topic from an earlier one of the same name.
 Called by `topic_records.py`, always in a thread. Read next: `cluster_topic.py`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping, Sequence

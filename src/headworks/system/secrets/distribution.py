@@ -6,8 +6,6 @@ also pulls: before it prepares a release, and to catch up on missed changes, aft
 Read next: `model/access/secrets.py`, `system/api/deployment/secrets.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -5,8 +5,6 @@
 Read next: `nodes/sealing.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

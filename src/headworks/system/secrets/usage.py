@@ -1,7 +1,5 @@
 """Finds the units, builds and platform settings of this node that use each secret."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ A server sends another one the entries that it has not confirmed. If their noteb
 all entries. Edge nodes take no part: their views and notes are their own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

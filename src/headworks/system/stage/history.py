@@ -6,8 +6,6 @@ claims first opened the home. Earlier versions stored positions without a writer
 Read next: `stage/positions/`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 from pathlib import Path

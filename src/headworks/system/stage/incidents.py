@@ -5,8 +5,6 @@ Each is a condition until an operator acknowledges it, also after restarts of th
 is only suspected is a warning, and also expires.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -3,8 +3,6 @@
 `stage/memory.py` defines the values. They follow a renamed stage, and are dropped some time after its removal.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Container, Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ Brokers keep showing a loss after it was acknowledged, so `runtime/system/reader
 was reported.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from pathlib import Path

@@ -4,8 +4,6 @@ A restored stage examines its own journal. If the restored release lacks the sta
 system process reports those results. In a cluster, the restored stage may run on another node.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -3,8 +3,6 @@
 A consumer group is named after its expanded target. The applied configuration has only a placeholder there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 

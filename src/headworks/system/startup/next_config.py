@@ -9,8 +9,6 @@ A new home starts while its first configuration is still being parsed, so there 
 Written by `operations/platform_start.py`; called by `assemble.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import suppress

@@ -9,8 +9,6 @@ Without the variable (the last process was killed, or boot is older) there is no
 `__main__.py`. Boot's side is in `hwboot/system_process.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

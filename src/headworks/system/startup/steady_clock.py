@@ -8,8 +8,6 @@ whose real start times the kernel records.
 Called by `assemble.py`. The clock itself is in `headworks/host/clock.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import suppress

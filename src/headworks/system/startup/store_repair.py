@@ -9,8 +9,6 @@ each unit requires.
 Called by `assemble.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

@@ -8,8 +8,6 @@ Called by `__main__.py`, and by `api/monitoring/platform.py` when a command from
 settings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

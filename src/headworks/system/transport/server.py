@@ -6,8 +6,6 @@ are identified by their certificates: `system/cluster/listener.py` accepts them 
 Read next: `headworks/foundation/http_server.py` (the base, shared with the console) and `api/application.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Any

@@ -10,8 +10,6 @@ socket whose file was removed or replaced is therefore never adopted.
 Created by `assemble.py` and served by `server.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

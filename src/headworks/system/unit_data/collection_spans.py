@@ -4,8 +4,6 @@ A server fetches a node's changes when the revision in its check-in differs, so 
 the sources keep running. Each check-in is the evidence that they do. Read next: `signals/collection_log.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

@@ -7,8 +7,6 @@ the system process is disconnected. They are stored at `/push/<run>/<id>`, and n
 Delivered by `api/data/pushes.py` (polled by shell scripts) and `api/data/channel.py` (streamed).
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable

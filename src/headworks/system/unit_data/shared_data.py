@@ -10,8 +10,6 @@ live and on replay. Each change contains the table's complete head and the oldes
 so replay can start there.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable

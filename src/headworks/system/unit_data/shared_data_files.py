@@ -9,8 +9,6 @@ Format: docs/contributors/formats/unit-data.md. `shared_data.py` defines the cha
 `api/data/shared_data.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The link may be metered, so a server lists a node's devices only when the digest
 readings come from the shared topic. Read next: `signals/last_seen.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection, Iterable

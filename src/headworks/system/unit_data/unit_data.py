@@ -9,8 +9,6 @@ When a unit reports its readiness, status or health, the loop receives the same 
 Guide: docs/programs/unit-api.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

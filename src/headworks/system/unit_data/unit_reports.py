@@ -10,8 +10,6 @@ The platform's reports are derived from the state, again after a restart, and de
 repeated. Called by `unit_data.py`. Format: docs/contributors/formats/unit-data.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import secrets

@@ -5,8 +5,6 @@ next automatic step and suggests one command. Everything is read from the reason
 nothing is guessed.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from headworks.core.draft import instances_of

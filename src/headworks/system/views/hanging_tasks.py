@@ -8,8 +8,6 @@ Used by `api/supervision/units.py` (`hw ps`), `api/monitoring/platform.py` (`hw 
 (`hw why`).
 """
 
-from __future__ import annotations
-
 from headworks.core.scheduling import fire_times
 from headworks.foundation.durations import span
 from headworks.model.scheduling.triggers import Cron, Every

@@ -3,8 +3,6 @@
 Slots are allocated in `core/scheduling/pools.py`.
 """
 
-from __future__ import annotations
-
 from heapq import nsmallest
 
 import msgspec

@@ -5,8 +5,6 @@ Times in the state are on the monotonic clock; `Snapshot.wall` converts them to 
 Read next: `api/supervision/units.py`, `explanations.py` (`hw why`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

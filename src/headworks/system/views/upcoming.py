@@ -7,8 +7,6 @@ be predicted, and are ignored.
 Used by `api/supervision/next.py`, `api/supervision/units.py` and `explanations.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from heapq import merge

@@ -1,7 +1,5 @@
 """The script `hw` of an older installation begins here. The commands are in `headworks/cli/`."""
 
-from __future__ import annotations
-
 from headworks.cli.entry_point import run
 
 __all__ = ["run"]

@@ -1,7 +1,5 @@
 """A unit that uses confluent-kafka, and handles each record once. Arguments: as `WORKER` in support/record_flow.py."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

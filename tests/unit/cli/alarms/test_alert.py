@@ -1,7 +1,5 @@
 """`hw alert`, against a mail server and an HTTP server on the loopback interface."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`hw alert mail` with encryption, against the SMTP server of aiosmtpd."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """Every command with every role, against a reviewed table. REWRITE_STORIES=1 rewrites the table."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

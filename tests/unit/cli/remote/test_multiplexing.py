@@ -1,7 +1,5 @@
 """A connection is shared only between logins with the same keys. These tests run the real `ssh`, without connecting."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """SSH addresses, the choice between local and remote, and the frame format."""
 
-from __future__ import annotations
-
 import io
 import shlex
 import subprocess

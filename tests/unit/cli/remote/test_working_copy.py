@@ -1,7 +1,5 @@
 """Staging, installation and staleness of an uploaded configuration, with both sides in one process."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

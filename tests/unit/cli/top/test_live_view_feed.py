@@ -1,7 +1,5 @@
 """How often the live view polls the platform."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

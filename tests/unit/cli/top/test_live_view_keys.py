@@ -1,7 +1,5 @@
 """Key decoding and key bindings of the live view."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Output in the live view: it follows, scrolls back, and never moves while the user reads."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The layout of the live view: it fits the screen, and problems come first."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The terminal output of the live view."""
 
-from __future__ import annotations
-
 import pyte
 import pytest
 from hypothesis import given

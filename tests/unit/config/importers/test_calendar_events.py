@@ -1,7 +1,5 @@
 """Imported `cron` triggers fire at the same times as their calendar events, with systemd as the oracle."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """Files of Copo and murmur are recognised however their keys are written, as commit 423e72b read them all."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Every documented key of an imported format is either mapped or reported, and the reference agrees."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

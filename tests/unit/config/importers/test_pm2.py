@@ -1,7 +1,5 @@
 """The parts of a PM2 import that depend on the machine or on the options of `hw import`."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The parsers of imported formats agree with other parsers, and report correct positions."""
 
-from __future__ import annotations
-
 import json
 import tomllib
 from configparser import Error, RawConfigParser

@@ -1,7 +1,5 @@
 """The etcd recipe avoids the releases that the store warns about."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The expansion of recipes and bindings, and the choices that a home pins."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Jars are verified, exported to a package directory, and installed from it."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 from pathlib import Path

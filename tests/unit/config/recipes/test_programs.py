@@ -1,7 +1,5 @@
 """The choice between programs on the machine and conda packages."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

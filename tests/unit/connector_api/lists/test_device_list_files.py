@@ -1,7 +1,5 @@
 """`hosts` and `tags` from spreadsheets."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Any

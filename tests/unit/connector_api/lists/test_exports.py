@@ -1,7 +1,5 @@
 """The exports of engineering tools, and columns that may select a device, a scope, an offset or a scale."""
 
-from __future__ import annotations
-
 import random
 import re
 from pathlib import Path

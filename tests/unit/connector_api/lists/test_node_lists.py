@@ -1,7 +1,5 @@
 """One definition gives each node its own devices, addresses and limits."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 

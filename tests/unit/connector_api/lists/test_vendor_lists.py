@@ -1,7 +1,5 @@
 """Lists with vendors' titles and notations, in CSV and XLSX."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Each row of growing and rotating files is stored once, or its loss is reported."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The formats of lines, the options that select them, and the files that `every` reads."""
 
-from __future__ import annotations
-
 import json
 import os
 from datetime import datetime

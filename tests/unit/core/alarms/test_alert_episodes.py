@@ -1,7 +1,5 @@
 """The limits of the episode log, its journal, and its exchange between nodes."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Silences, floods, routes, refusals and the exchange between nodes, on a fake clock."""
 
-from __future__ import annotations
-
 from math import inf
 
 import msgspec

@@ -1,7 +1,5 @@
 """Raising, repeating and resolving alerts, on a fake clock."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from headworks.core.alarms.alerts import ALERTS_MAX, Findings, Memory, judge, next_check_s

@@ -1,7 +1,5 @@
 """An edge node reports the alarms that ended offline once, with their true times."""
 
-from __future__ import annotations
-
 from datetime import UTC
 
 import msgspec

@@ -1,7 +1,5 @@
 """Which notices a destination receives, on one node and from several servers."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

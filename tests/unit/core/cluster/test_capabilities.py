@@ -1,7 +1,5 @@
 """Placement respects the capabilities of nodes."""
 
-from __future__ import annotations
-
 import json
 
 from headworks.core.cluster.own_assignment import to_prepare

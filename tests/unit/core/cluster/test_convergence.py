@@ -3,8 +3,6 @@
 The model nodes report no instances, like nodes of an older version.
 """
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

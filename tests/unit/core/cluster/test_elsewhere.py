@@ -1,7 +1,5 @@
 """`depends_on`, `after` and `follow` across nodes: what one node publishes, and how another reacts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Rollouts to edge nodes that go offline."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

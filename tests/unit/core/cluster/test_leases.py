@@ -1,7 +1,5 @@
 """How a node handles leased units, and takes over a task from another node."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Operator overrides move with an instance to another node, and affect no other instance there."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Instance placement, the reasons for unplaced instances, and the cost of computing both."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from types import FrameType

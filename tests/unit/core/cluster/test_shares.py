@@ -1,7 +1,5 @@
 """Cluster apps: distributing releases and instances to nodes, and handling lost nodes."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The result of a service's smoke tests moves with it, and a service without a result is tested."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Classifying machine readings as healthy or faulty."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.core.health.machine import machine_parts

@@ -1,7 +1,5 @@
 """Crashes and hangs of processes that were restarted become conditions, and expire."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.core.health.process_failures import HANG_LISTED_S, SERIES_GAP_S, ProcessFailures

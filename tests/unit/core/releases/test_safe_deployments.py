@@ -1,7 +1,5 @@
 """Migrations, deadlines, health gates and rollback alerts, on the pure core."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Stages follow the members of a replicated service without a new release."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.config.building.stages import with_wiring

@@ -1,7 +1,5 @@
 """The verdicts that a stage gets on a node that never ran the release in question."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A service that does not run during its deployment is tested at its first start."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

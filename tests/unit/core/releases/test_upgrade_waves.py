@@ -1,7 +1,5 @@
 """Each wave of an upgrade mixes two releases, and every mixture satisfies the dependencies of its units."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.core.releases.upgrade_waves import changed_units, units_in_wave, waves

@@ -1,7 +1,5 @@
 """An upgrade waits only for units that should run, and platform downtime does not count."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from headworks.core.apply_config import with_derived

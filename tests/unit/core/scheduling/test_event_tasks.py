@@ -1,7 +1,5 @@
 """Which units cause events that start no task (core/scheduling/data_triggers.py)."""
 
-from __future__ import annotations
-
 from headworks.core.scheduling.data_triggers import event_tasks
 from headworks.model.scheduling.triggers import After, Data, OnStart, Trigger
 from headworks.model.specs import UnitSpec

@@ -1,7 +1,5 @@
 """Pools keep their limit and their order whatever happens, and a turn costs the same however many units there are."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Which starts of a task with `skip` count as a run at once; whole chains are in `tests/stories/core/skip*.txt`."""
 
-from __future__ import annotations
-
 from headworks.core.turn import Turn, step
 from headworks.model import events as e
 from headworks.model.specs import PlatformSpec, UnitSpec

@@ -1,7 +1,5 @@
 """An applied configuration is recorded as a request, with its changes."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from headworks.core.fold import fold

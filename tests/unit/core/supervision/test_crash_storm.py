@@ -1,7 +1,5 @@
 """A thousand services that fail together: each gets its turn, and no turn examines those that are not due."""
 
-from __future__ import annotations
-
 from headworks.core.decide import decide
 from headworks.core.draft import Draft
 from headworks.core.fold import fold

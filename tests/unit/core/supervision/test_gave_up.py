@@ -1,7 +1,5 @@
 """Giving up on a service is reported exactly once."""
 
-from __future__ import annotations
-
 from headworks.core.turn import step
 from headworks.model import events as e
 from headworks.model.scheduling.triggers import Every, OnStart

@@ -1,7 +1,5 @@
 """The state table of an instance."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.core.supervision.lifecycle import INPUT_OF, INPUTS, TABLE, diagram, follow

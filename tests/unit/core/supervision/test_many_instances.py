@@ -1,7 +1,5 @@
 """The cost per instance is constant: an event affects only the next instance, and only during a rolling update."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.core.decide import decide

@@ -1,7 +1,5 @@
 """Pausing all schedules records the requester and the reason, and also applies to schedules added later."""
 
-from __future__ import annotations
-
 from headworks.core.turn import step
 from headworks.model import events as e
 from headworks.model.scheduling.triggers import Cron, Trigger

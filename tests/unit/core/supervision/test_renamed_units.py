@@ -1,7 +1,5 @@
 """A renamed unit starts only after its predecessor has exited."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Restart delays, as the documentation prints them."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.core.scheduling.overlap import with_restart

@@ -1,7 +1,5 @@
 """How a version resumes an update that is in progress, and which spec a run starts with."""
 
-from __future__ import annotations
-
 from headworks.core.apply_config import with_derived
 from headworks.core.turn import step
 from headworks.model import codec

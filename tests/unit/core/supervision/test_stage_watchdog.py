@@ -1,7 +1,5 @@
 """The built-in watchdog of a stage is more tolerant than one that a user has configured."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.core.turn import step

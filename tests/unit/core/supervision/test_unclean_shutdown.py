@@ -1,7 +1,5 @@
 """A platform start reports the runs that an unclean shutdown interrupted."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.core.fold import fold

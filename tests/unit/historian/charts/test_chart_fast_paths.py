@@ -1,7 +1,5 @@
 """The fast paths of charts give the results of the general ones."""
 
-from __future__ import annotations
-
 import random
 from datetime import UTC
 from functools import partial

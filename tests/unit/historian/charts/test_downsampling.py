@@ -1,7 +1,5 @@
 """Downsampling equals a direct computation, however the records are ordered and split."""
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from datetime import UTC

@@ -1,7 +1,5 @@
 """Who may log in to the SQL endpoint, and for how long. The server runs in this process, against a real API."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

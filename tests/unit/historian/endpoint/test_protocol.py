@@ -1,7 +1,5 @@
 """The SQL endpoint's statements, session commands and message parser, which is also fuzzed."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import struct

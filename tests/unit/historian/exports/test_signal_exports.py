@@ -1,7 +1,5 @@
 """Resampling, the rows of raw exports, and their files. The plant model compares them with the truth."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

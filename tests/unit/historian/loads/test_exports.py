@@ -1,7 +1,5 @@
 """`hw topic load` reads each layout and format to the right keys, instants and values, or refuses the file."""
 
-from __future__ import annotations
-
 import io
 import random
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Exports load as their tools write them, and each refusal has a line and remedies that work as printed."""
 
-from __future__ import annotations
-
 import io
 import random
 import re

@@ -1,7 +1,5 @@
 """PostgreSQL's date functions in `hw query`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The parts of `hw query` that need no platform: omitting columns, and the bounds of the cache."""
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

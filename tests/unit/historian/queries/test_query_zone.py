@@ -1,7 +1,5 @@
 """Queries and the times of options in the platform's zone, compared with `zoneinfo`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta

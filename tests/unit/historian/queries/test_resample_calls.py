@@ -1,7 +1,5 @@
 """The arguments and the range of `resample`. `tests/system/history/test_resampled_signals.py` runs it on a platform."""
 
-from __future__ import annotations
-
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest

@@ -1,7 +1,5 @@
 """Which fields each key has in the files of an archive."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Trends and segments agree with reports, from an archive, its summaries and its topic alike."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from datetime import UTC

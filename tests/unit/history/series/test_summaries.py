@@ -1,7 +1,5 @@
 """Summaries are made in advance, stay within their limits, and keep nothing of deleted rows."""
 
-from __future__ import annotations
-
 import os
 import time
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Draining one instance step by step, on a fake clock."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A log search skips batches without the pattern's literal, and still finds exactly the matching lines."""
 
-from __future__ import annotations
-
 import random
 import re
 from contextlib import suppress

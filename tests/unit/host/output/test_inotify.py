@@ -1,7 +1,5 @@
 """inotify notifications of writes in directories."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

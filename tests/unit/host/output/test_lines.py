@@ -1,7 +1,5 @@
 """Splitting raw bytes into lines, converting them to and from records, and rejoining partial lines."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Logs of any size are paged forwards and backwards, and a search reports how far it got."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Output costs the same per unit beside ten thousand others, and grows linearly in total."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

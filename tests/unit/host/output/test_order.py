@@ -1,7 +1,5 @@
 """Reconstructs the write order of a run's two streams from two files and a list of changes."""
 
-from __future__ import annotations
-
 import os
 import random
 import sys

@@ -1,7 +1,5 @@
 """The output thread detects writes, notifies followers, and reports when a run's last line is stored."""
 
-from __future__ import annotations
-
 import gc
 import os
 import shutil

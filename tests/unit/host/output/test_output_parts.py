@@ -1,7 +1,5 @@
 """Outside Linux, raw output is split into parts, and consumed parts are deleted."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

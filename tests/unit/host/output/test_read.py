@@ -1,7 +1,5 @@
 """Reading logs of several instances: merged, filtered, from the end, and while being written."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

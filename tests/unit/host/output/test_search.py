@@ -1,7 +1,5 @@
 """A search through the output of many instances is paginated, and finds the oldest line."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

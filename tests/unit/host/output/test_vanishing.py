@@ -1,7 +1,5 @@
 """`hw` tolerates files that vanish from a running platform's home, without masking other errors."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Build commands stream their output line by line, and leave no processes behind."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

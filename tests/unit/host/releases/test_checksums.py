@@ -1,7 +1,5 @@
 """A checksum file beside an archive is accepted in the formats of common tools."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from pathlib import Path

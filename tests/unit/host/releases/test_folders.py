@@ -1,7 +1,5 @@
 """Release directories: a name identifies one content, and an interrupted build keeps its directory until it exits."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Which files of a directory or an archive enter a release, and which archives are rejected."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import random

@@ -1,7 +1,5 @@
 """The quorum rules and the verdict of `hw status`, for every combination of member states."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import get_args
 

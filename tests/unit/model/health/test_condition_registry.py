@@ -1,7 +1,5 @@
 """The conditions that components report, on one node and across nodes."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from headworks.model.health.conditions import TEXT_CHARS_MAX, Condition, ConditionRegistry, Kind, merge_conditions

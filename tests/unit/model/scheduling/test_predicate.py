@@ -1,7 +1,5 @@
 """The expression language of `where:`, case by case."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.model.scheduling.predicate import parse

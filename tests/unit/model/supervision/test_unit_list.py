@@ -1,7 +1,5 @@
 """The list of units is filtered, counted and sorted by the server: for `curl`, and for the pages of the console."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

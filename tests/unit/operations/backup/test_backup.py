@@ -1,7 +1,5 @@
 """Backups of a stopped platform, and corrupt or malicious backup files."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

@@ -1,7 +1,5 @@
 """A Parquet archive that commits during a backup is saved with exactly the rows before its position."""
 
-from __future__ import annotations
-
 import os
 import tarfile
 from collections.abc import Callable, Iterator

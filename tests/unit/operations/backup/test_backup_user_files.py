@@ -1,7 +1,5 @@
 """A backup copies user files consistently, or reports them."""
 
-from __future__ import annotations
-
 import json
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Which old backups `hw backup DIRECTORY --keep N --keep-for TIME` removes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.foundation.timeline import Moment, Sample, advance

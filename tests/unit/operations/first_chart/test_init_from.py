@@ -1,7 +1,5 @@
 """The parts of `hw init --from` that need no device: URLs, tag lists, kinds of MQTT messages, and the written file."""
 
-from __future__ import annotations
-
 import csv
 import json
 import random

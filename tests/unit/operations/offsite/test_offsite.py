@@ -1,7 +1,5 @@
 """Off-site backups: retention, recovery kits, conditions and configuration."""
 
-from __future__ import annotations
-
 import os
 import random
 import time

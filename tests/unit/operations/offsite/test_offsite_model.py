@@ -1,7 +1,5 @@
 """Backup thinning and the overdue timer, compared with a reference model over random histories of a repository."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 from pathlib import Path

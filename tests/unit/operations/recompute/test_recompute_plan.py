@@ -1,7 +1,5 @@
 """Which stages a recompute runs, how it rounds its range, and the validation of `raw`."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Error, NotFound, Refused

@@ -1,7 +1,5 @@
 """Building a release from a source without a platform: the files, their location and the build environment."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Bad bundles change nothing, and an installation deletes only unneeded versions. tests/release uses real bundles."""
 
-from __future__ import annotations
-
 import os
 import platform
 import subprocess

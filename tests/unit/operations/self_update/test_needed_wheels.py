@@ -1,7 +1,5 @@
 """An update sends an edge node only the wheels that it lacks."""
 
-from __future__ import annotations
-
 import zipfile
 
 import pytest

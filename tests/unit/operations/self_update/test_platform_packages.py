@@ -1,7 +1,5 @@
 """The packages that a new version of Headworks reuses, and relocatable commands that find their Python."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

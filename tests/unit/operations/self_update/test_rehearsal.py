@@ -1,7 +1,5 @@
 """The error when a version fails to start on a copy of the state. Real versions are in system/releases."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

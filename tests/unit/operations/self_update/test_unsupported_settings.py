@@ -1,7 +1,5 @@
 """A rollback of Headworks warns about the stored settings that the older version lacks."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`hw self-update` names the units whose behaviour may change. See also `system/releases/test_stage_update.py`."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

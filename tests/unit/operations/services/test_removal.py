@@ -1,7 +1,5 @@
 """Removing a service deletes its downloaded programs, unless another service uses them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.config.recipes.pins import Pin, PinnedPrograms, write_pin

@@ -1,7 +1,5 @@
 """The tested versions narrow a download. With micromamba: tests/system/recipes/test_tested_downloads.py."""
 
-from __future__ import annotations
-
 from headworks.operations.services.tested_versions import NOT_DOWNGRADABLE, read_versions, with_tested_versions
 
 

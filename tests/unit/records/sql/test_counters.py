@@ -1,7 +1,5 @@
 """`counter_delta`, and late records in queries with state."""
 
-from __future__ import annotations
-
 import json
 import random
 

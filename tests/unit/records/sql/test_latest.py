@@ -1,7 +1,5 @@
 """`latest(key, field, max_age)` in stages and rules, without a broker."""
 
-from __future__ import annotations
-
 import json
 import random
 from contextlib import closing

@@ -1,7 +1,5 @@
 """SQL on single records and on windows gives the results that SQLite and Kafka users expect."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

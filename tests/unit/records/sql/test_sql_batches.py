@@ -1,7 +1,5 @@
 """A batch gives exactly the results and warnings of its records one by one."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

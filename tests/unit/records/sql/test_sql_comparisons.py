@@ -1,7 +1,5 @@
 """A comparison takes its type from both operands, in every syntactic form and every way of running a query."""
 
-from __future__ import annotations
-
 import json
 import operator
 import random

@@ -1,7 +1,5 @@
 """One table of expressions in both SQL engines, and the manual's list of the differences."""
 
-from __future__ import annotations
-
 import pytest
 
 from generate import ROOT, with_current_tables

@@ -1,7 +1,5 @@
 """`/` and `//` in each kind of query, in both versions of the file."""
 
-from __future__ import annotations
-
 import json
 import random
 import sqlite3

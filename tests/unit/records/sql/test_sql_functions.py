@@ -1,7 +1,5 @@
 """The functions that stage SQL adds to SQLite, compared with DuckDB."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 

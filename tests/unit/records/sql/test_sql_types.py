@@ -1,7 +1,5 @@
 """Values and their types survive SQL, programs and topic schemas."""
 
-from __future__ import annotations
-
 import json
 from decimal import ROUND_HALF_UP, Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """The tokenizer of stage SQL, and the readers that depend on where its tokens end."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The messages and current values of alarms, and retiring their keys."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.model.alarms.rules import RuleSpec

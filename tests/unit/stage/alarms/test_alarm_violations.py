@@ -1,7 +1,5 @@
 """Missing limits, labels, and the violations that a rule reports."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import time

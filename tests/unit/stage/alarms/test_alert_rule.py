@@ -1,7 +1,5 @@
 """Thresholds and silence, in simulated time."""
 
-from __future__ import annotations
-
 import json
 import time
 

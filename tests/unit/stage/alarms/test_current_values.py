@@ -1,7 +1,5 @@
 """Invalid readings, and the current values from which a rule starts."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """A wrong clock suppresses no alarm, and is reported until it is right. Old records still change nothing."""
 
-from __future__ import annotations
-
 import json
 import time
 from datetime import UTC

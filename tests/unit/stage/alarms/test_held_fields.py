@@ -1,7 +1,5 @@
 """Rules on fields that a device sends in separate records: the warning, and `hold_fields`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

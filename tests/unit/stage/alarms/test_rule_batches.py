@@ -1,7 +1,5 @@
 """A rule gives the same results on batches as on single records."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 

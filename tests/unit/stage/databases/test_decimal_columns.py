@@ -1,7 +1,5 @@
 """A declared decimal keeps its digits in a table, even if they happen to spell a double."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Rows that were committed late are all read, even after a long outage of the stage or its target."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

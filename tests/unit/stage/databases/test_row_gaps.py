@@ -1,7 +1,5 @@
 """Rows that are committed out of order are read exactly once, and positions stay small and compatible."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """What a stage of release 2, which reads `clean` in the chain raw → clean, does about the span of another release."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The named values of a source, as the platform receives them."""
 
-from __future__ import annotations
-
 import json
 from contextvars import copy_context
 from types import SimpleNamespace

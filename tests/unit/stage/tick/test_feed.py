@@ -1,7 +1,5 @@
 """Each reader of a feed gets every record once and in order, or loses its subscription."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import NamedTuple
 

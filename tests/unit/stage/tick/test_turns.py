@@ -1,7 +1,5 @@
 """The commit of a tick, step by step. The broker is in process, and the test does the work of the worker's threads."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -1,7 +1,5 @@
 """`fields` and `format`: a reading has the right value, or is null and reported."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from contextlib import suppress

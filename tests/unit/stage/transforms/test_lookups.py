@@ -1,7 +1,5 @@
 """Joins with CSV files and SQLite tables. tests/faults/stage/test_stateful.py covers topics and PostgreSQL."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import closing

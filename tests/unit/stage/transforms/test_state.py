@@ -1,7 +1,5 @@
 """Queries with `previous` and `last_output`."""
 
-from __future__ import annotations
-
 import json
 import random
 

@@ -1,7 +1,5 @@
 """The state store and its changelog in a real broker, compared with two dictionaries over random transactions."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Queries and programs with realistic input from devices and users."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

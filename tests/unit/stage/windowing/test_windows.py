@@ -1,7 +1,5 @@
 """Window boundaries, watermarks, checkpoints and queries."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """The broker keeps a default address per home, and uses another only while it is configured."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The broker keeps running log maintenance, whatever the outcome of the previous pass."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A member commits in the round trip of its next read, and before it leaves records to another release."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Consumers that wait for new records of a journal that another process writes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A stopped broker leaves no descriptors open, so one process can run any number of them in turn."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

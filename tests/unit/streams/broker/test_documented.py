@@ -1,7 +1,5 @@
 """Every advertised request type has a handler, and an entry in the Kafka reference page."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -1,7 +1,5 @@
 """The event loop of the broker's server."""
 
-from __future__ import annotations
-
 from headworks.streams.broker.server.event_loop import EventLoop
 
 

@@ -1,7 +1,5 @@
 """A fenced producer cannot add to a transaction after another has taken over its transactional id."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Consumer groups on a fake clock: joining, assignment, static members and sessions."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.streams.broker.coordinator.group import RETURN_MS

@@ -1,7 +1,5 @@
 """Consumer groups and their offsets during deletions, tested through client requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace

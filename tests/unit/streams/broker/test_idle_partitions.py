@@ -1,7 +1,5 @@
 """The work for a record does not grow with the number of partitions that its consumer follows."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path

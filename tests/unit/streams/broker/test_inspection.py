@@ -1,7 +1,5 @@
 """Responses to cluster inspection tools, and which producers may restart."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

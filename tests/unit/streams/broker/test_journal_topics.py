@@ -1,7 +1,5 @@
 """Journals of other processes exposed as topics, as they are created and removed."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

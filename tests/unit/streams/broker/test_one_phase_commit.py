@@ -1,7 +1,5 @@
 """One-phase commits keep records and offsets consistent, whenever the power fails and whatever each file loses."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

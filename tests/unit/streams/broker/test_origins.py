@@ -1,7 +1,5 @@
 """The broker names the edge node that sent a record, and notices keys that several nodes write."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

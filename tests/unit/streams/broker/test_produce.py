@@ -1,7 +1,5 @@
 """Requests that arrive together, in one turn of the broker's loop."""
 
-from __future__ import annotations
-
 import socket
 import tracemalloc
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Which groups hold back retention, what they are reported to have missed, and when they expire."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Clients share the memory for responses in order of arrival. One that does not read is dropped if others wait."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Retention in a real log with five readers, compared with `support/retention_model.py` after each random step."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """A shared commit makes many transactions durable with one sync, and each succeeds or fails by itself."""
 
-from __future__ import annotations
-
 import os
 from types import SimpleNamespace
 

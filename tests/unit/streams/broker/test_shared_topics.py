@@ -1,7 +1,5 @@
 """The effect of `shared_topics:` on clients of other users."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How often writers wait for a sync, and that acknowledged writes are durable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Concurrent appends from several producers: the result of each, and atomic failure on a full disk."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Compressed batches: damaged ones, bombs, and snappy in the two wrappings that producers use."""
 
-from __future__ import annotations
-
 import gzip
 
 import cramjam

@@ -1,7 +1,5 @@
 """A corrupt partition is detected, located and reported, and affects no other partition."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

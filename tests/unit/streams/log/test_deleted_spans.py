@@ -1,7 +1,5 @@
 """A partition remembers the time ranges of its deleted records."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Byte-level compatibility with data from Apache Kafka 4.1, whose tools and clients must be able to read the log."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.streams.log.consumer_offsets import (

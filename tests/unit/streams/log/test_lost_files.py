@@ -1,7 +1,5 @@
 """When a topic's files are deleted, renamed or truncated, the loss is located and the rest stays usable."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Retention and compaction remove the right records, without disturbing concurrent readers."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """Partitions close files when too many are open, and descriptor exhaustion is neither corruption nor fatal."""
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Iterator

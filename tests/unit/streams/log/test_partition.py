@@ -1,7 +1,5 @@
 """A single partition: visibility, rejected writes and durability."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

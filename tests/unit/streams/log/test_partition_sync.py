@@ -1,7 +1,5 @@
 """The files that a partition syncs, and their order."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from types import FrameType

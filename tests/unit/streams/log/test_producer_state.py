@@ -1,7 +1,5 @@
 """The rules of idempotence and transactions: duplicates, sequence gaps, zombie fencing and visibility."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

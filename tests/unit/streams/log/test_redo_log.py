@@ -3,8 +3,6 @@
 Real power cuts: `tests/faults/power/test_redo_log.py`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

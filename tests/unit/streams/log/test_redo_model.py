@@ -1,7 +1,5 @@
 """Acknowledged records survive simulated power cuts. The reference model is a list of values for each topic."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

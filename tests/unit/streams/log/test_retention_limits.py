@@ -1,7 +1,5 @@
 """The exact limits of retention, and the count of records that a reader loses to it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 A reader is paused before one of its system calls, the writer takes some steps, and the reader resumes.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import threading

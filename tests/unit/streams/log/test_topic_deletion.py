@@ -1,7 +1,5 @@
 """A deletion whose files cannot be removed at once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

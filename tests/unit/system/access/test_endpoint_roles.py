@@ -1,7 +1,5 @@
 """Calls every endpoint with every role, through the real routes, and compares the result with endpoint_roles.txt."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The lifetime of grants: expiry, revocation, replication, restores and rollbacks."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Incidents in PagerDuty and Opsgenie. The services' own URLs are only parsed; requests go to a loopback receiver."""
 
-from __future__ import annotations
-
 import random
 import socket
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The newest counts of a rule win, in whichever order its own and its shared reports arrive."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 from headworks.model.alarms.rules import RuleProgress

@@ -1,7 +1,5 @@
 """The outages that reach the destinations of a rule, and rules whose labels have changed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Links, Apprise and heartbeats, against receivers on the loopback interface."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

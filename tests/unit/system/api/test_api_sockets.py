@@ -1,7 +1,5 @@
 """Requests that arrive before the system process is serving, or while it is being replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

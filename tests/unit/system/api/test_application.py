@@ -1,7 +1,5 @@
 """Authorisation of every API endpoint."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """A truncated response is marked as such, and explains how to get the rest."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

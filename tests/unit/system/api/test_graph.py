@@ -1,7 +1,5 @@
 """The graph of units and topics: its edges, and the pruning of large graphs."""
 
-from __future__ import annotations
-
 from headworks.model.scheduling.triggers import After, Data
 from headworks.model.specs import UnitSpec
 from headworks.system.api.supervision.graph import NODES_MAX, Edge, configured, most_connected, near

@@ -1,7 +1,5 @@
 """Which lag of a consumer group is a problem, and which groups can be moved."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.model.specs import PlatformSpec, UnitSpec

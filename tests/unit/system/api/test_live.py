@@ -1,7 +1,5 @@
 """WebSockets whose client vanishes or reads too slowly."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Long polling: when a response is held, and when it is sent."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """The OpenAPI document matches what the routes accept."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

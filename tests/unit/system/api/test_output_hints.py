@@ -1,7 +1,5 @@
 """Well-known error messages of failed programs get an explanation and a hint."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Invalid external readings are rejected by name, without affecting the others."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Refused

@@ -1,7 +1,5 @@
 """The plan of an upgrade lists the tasks that will run."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from headworks.system.api.deployment.release_plan import plan_waves

@@ -1,7 +1,5 @@
 """The schedule's history groups consecutive runs with the same result."""
 
-from __future__ import annotations
-
 from headworks.model.events import HistoryEvent
 from headworks.system.api.supervision.schedule import PastRun, past_runs
 

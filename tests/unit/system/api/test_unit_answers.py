@@ -1,7 +1,5 @@
 """The pure presentation of unit state: names, views, reasons and metrics."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

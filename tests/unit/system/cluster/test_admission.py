@@ -1,7 +1,5 @@
 """How the first node admits other nodes, with the embedded store."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

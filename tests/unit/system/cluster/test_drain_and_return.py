@@ -1,7 +1,5 @@
 """A drain that is cancelled midway, and a node whose machine has just recovered."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """No value that an edge node can store breaks the servers that read it."""
 
-from __future__ import annotations
-
 import json
 import random
 import zlib

@@ -1,7 +1,5 @@
 """The loop that all exchanges between nodes share. `tests/system/cluster/` runs each exchange in a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which home a node has, when a machine has several."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

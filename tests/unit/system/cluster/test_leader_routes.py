@@ -1,7 +1,5 @@
 """A leader port follows the leader of a replicated service, through a real nginx."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

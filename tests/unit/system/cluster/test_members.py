@@ -1,7 +1,5 @@
 """A node's view of cluster membership. The store is embedded, and the nodes are tasks in one process."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Responses to other nodes qualify unit names with their node, and are otherwise unchanged."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

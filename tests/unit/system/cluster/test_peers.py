@@ -1,7 +1,5 @@
 """Querying many nodes at once when some are unavailable."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

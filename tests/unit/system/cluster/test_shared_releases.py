@@ -1,7 +1,5 @@
 """A release is rejected for a cluster if the nodes would run part of it twice, or never."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

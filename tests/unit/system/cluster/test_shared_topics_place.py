@@ -1,7 +1,5 @@
 """Which topics a node uses and advertises, with a real store but no broker or link."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

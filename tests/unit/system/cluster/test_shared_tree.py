@@ -1,7 +1,5 @@
 """The representation of an app in the cluster store."""
 
-from __future__ import annotations
-
 import json
 
 from headworks.model.cluster.assignments import ClusterApp, ClusterRelease, NodeRollout, Wanted

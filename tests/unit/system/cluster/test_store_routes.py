@@ -1,7 +1,5 @@
 """A node never loses its route to a cluster store behind a published port."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.model.specs import Publish

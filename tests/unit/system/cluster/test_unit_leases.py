@@ -1,7 +1,5 @@
 """Leases and task records of simulated nodes, in orders of events that random faults seldom produce."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """Boot's notes are stored exactly once, despite failures."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

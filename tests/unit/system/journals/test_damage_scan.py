@@ -1,7 +1,5 @@
 """Journal corruption is detected after startup, reported once, and quarantined when there is no writer."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

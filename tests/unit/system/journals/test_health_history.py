@@ -1,7 +1,5 @@
 """The health history can be read for any minute of a day, even after corruption."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The history queue stays bounded when the journal cannot be written."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

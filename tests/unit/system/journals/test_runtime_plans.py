@@ -1,7 +1,5 @@
 """Failed or delayed writes of the plan views never crash the system process."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor, wait

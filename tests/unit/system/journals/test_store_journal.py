@@ -1,7 +1,5 @@
 """The store's change journal resumes after its last record, even after changes that no process recorded."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

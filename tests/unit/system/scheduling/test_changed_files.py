@@ -1,7 +1,5 @@
 """Detecting changes to watched files and directories, once the files have settled."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Detecting when a file in a directory is complete. The time is an argument, so no test sleeps."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

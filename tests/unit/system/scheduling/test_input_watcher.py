@@ -1,7 +1,5 @@
 """Records of a watched topic wake the watcher; it does not wait for the clock."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Directories that keep processed files: new files are found among any number, with little state per file."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sys

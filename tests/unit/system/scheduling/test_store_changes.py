@@ -1,7 +1,5 @@
 """`change` triggers see every change to a watched entry, including those made while the system process was down."""
 
-from __future__ import annotations
-
 import asyncio
 
 from headworks.model.events import EntryChanged, Event, PrefixWatched

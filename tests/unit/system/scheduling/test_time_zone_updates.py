@@ -1,7 +1,5 @@
 """The system process exits when time zone rules change, so that its successor loads them."""
 
-from __future__ import annotations
-
 import asyncio
 import zoneinfo
 from collections.abc import Iterator

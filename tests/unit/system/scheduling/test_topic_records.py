@@ -1,7 +1,5 @@
 """Data triggers read a topic's log files directly, without the broker."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """`hw next`: upcoming runs, and the skipped ones with their reasons."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

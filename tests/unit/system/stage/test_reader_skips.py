@@ -1,7 +1,5 @@
 """Suspected losses in an external cluster: the schedule of the checks, and the life of the warning."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A stage that loses its position is refused, even if the options of its target change too."""
 
-from __future__ import annotations
-
 import pytest
 
 from headworks.errors import Refused

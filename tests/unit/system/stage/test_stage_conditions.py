@@ -1,7 +1,5 @@
 """When a stage's delay becomes a condition."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

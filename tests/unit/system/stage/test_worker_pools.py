@@ -1,7 +1,5 @@
 """A live source shares no worker with a stage that can block in a table or a lookup."""
 
-from __future__ import annotations
-
 from headworks.config import load
 from headworks.config.building.host_checks import Checks
 from headworks.model.alarms.rules import RuleSpec

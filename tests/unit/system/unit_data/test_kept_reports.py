@@ -1,7 +1,5 @@
 """Reports of marked runs are kept, however many runs follow."""
 
-from __future__ import annotations
-
 from headworks.system.unit_data.unit_reports import KEPT, Report, Reports, merged
 
 

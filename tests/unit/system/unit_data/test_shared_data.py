@@ -1,7 +1,5 @@
 """The pure model of shared data: the effect of each change on a table."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

@@ -1,7 +1,5 @@
 """Writes to shared data are synced promptly, regardless of their timing."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from pathlib import Path

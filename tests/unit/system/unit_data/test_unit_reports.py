@@ -1,7 +1,5 @@
 """The pure model of reports: the current state and ring retention."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Collection, Sequence

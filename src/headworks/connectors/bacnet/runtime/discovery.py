@@ -1,7 +1,5 @@
 """Lists the objects of a device for `hw init --from`, or those of all devices that respond to a broadcast."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ With a fault, out of service or overridden, a present value need not match the p
 has only one quality, which could not show which of its values is doubtful. An object in alarm is read as usual.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass

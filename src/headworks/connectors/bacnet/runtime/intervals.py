@@ -1,7 +1,5 @@
 """Chooses the polling interval of the stages that `hw init --from` writes. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Sequence
 from typing import NamedTuple

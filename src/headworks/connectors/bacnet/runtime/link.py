@@ -1,7 +1,5 @@
 """Sends requests to one IP address, one at a time, through the shared transport. Read next: `transport/`."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -4,8 +4,6 @@ Only the codecs of bacpypes3 are used. Its application layer binds a fixed port,
 responds to other devices. Results are decoded from tags, because one malformed value must not fail the others.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum

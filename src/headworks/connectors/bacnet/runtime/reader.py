@@ -4,8 +4,6 @@ Requests rule out segmented responses, which small devices cannot send anyway. L
 silence, because a device's declared limits do not cover the routers on the way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks.connector_api.polling.driver import Device

@@ -1,7 +1,5 @@
 """The poller with the BACnet driver. Devices report the units of their objects while it runs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ Requests take only a path and a query, so credentials cannot reach another origi
 Read next: `foundation/http_session.py`.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import time

@@ -4,8 +4,6 @@ A point depends only on its record, so a repeated write replaces it with itself.
 that the server has partly stored.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping

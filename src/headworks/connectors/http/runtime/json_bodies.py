@@ -1,7 +1,5 @@
 """Splits an HTTP body into records, for the webhook and the poller. Numbers keep all their digits."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ Servers acknowledge some lines that they drop or misread, and disagree about som
 Numbers are floats unless the user lists them: a field's first point fixes its type, and JSON writes 20.0 as 20.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """One poll of a paginated HTTP API. Used by `poller.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A URL that is polled, as a source. Each call of `receive` reads one page, so memory does not grow with a poll."""
 
-from __future__ import annotations
-
 import logging
 import time
 

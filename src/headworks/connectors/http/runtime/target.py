@@ -1,7 +1,5 @@
 """A URL as a target. The position is the stage's consumer group in the source, committed after each 2xx response."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -3,8 +3,6 @@
 The server has its own thread. Requests wait in a queue, and those that arrive during a commit share the next one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import hmac

@@ -4,8 +4,6 @@ An import infers types from whole columns (`tabular/columns.py`). A growing file
 for itself, and `fields` declares the types.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Reads the next rows of one file, and derives the file's entry after each of them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import BinaryIO
 

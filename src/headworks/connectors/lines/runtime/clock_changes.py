@@ -4,8 +4,6 @@ An import sees the whole file (`tabular/repeated_hour.py`). A growing file has n
 those before it, of which its entry keeps a summary.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from datetime import datetime

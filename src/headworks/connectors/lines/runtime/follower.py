@@ -6,8 +6,6 @@ have, so after any error the source starts again from the position.
 Read next: `tracker.py`, `ledger.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections import ChainMap
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 A connection may begin in the middle of a line, so its first line counts only after a silence.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -6,8 +6,6 @@ checkpoint. A new checkpoint replaces the one before the last, which no committe
 Read next: `tracker.py`.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from base64 import urlsafe_b64decode, urlsafe_b64encode

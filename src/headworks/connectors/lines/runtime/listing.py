@@ -1,7 +1,5 @@
 """Finds the files of a pattern, including their rotated generations such as `plant.csv.1`."""
 
-from __future__ import annotations
-
 import glob
 import os
 import re

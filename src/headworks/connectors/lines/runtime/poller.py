@@ -1,7 +1,5 @@
 """Reads whole small files at an interval, such as the sensor values in /sys. Each file is a device."""
 
-from __future__ import annotations
-
 import os
 import stat
 import time

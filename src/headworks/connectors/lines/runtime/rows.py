@@ -3,8 +3,6 @@
 A row is a line, or in CSV several if a quoted cell has line breaks. Read next: `cells.py`.
 """
 
-from __future__ import annotations
-
 import codecs
 import csv
 import io

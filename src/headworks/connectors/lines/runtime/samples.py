@@ -1,7 +1,5 @@
 """Reads sample records for `hw stage try` and `hw init --from`, without moving any position."""
 
-from __future__ import annotations
-
 import threading
 import time
 from operator import attrgetter

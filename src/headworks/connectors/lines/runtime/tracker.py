@@ -7,8 +7,6 @@ files that happen to have the same content. Rows without a time can recur in the
 also look like a renaming. A file that continues a vanished one may lack its last rows, which is reported.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import defaultdict

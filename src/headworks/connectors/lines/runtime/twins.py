@@ -4,8 +4,6 @@ Equal rows with a time of their own are the same readings. Without one, a logger
 whichever way they are taken is reported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Lists the tags of a controller for `hw init --from`. pylogix parses the symbols and the layouts of structures."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import time

@@ -1,7 +1,5 @@
 """The Logix driver of the poller. Read next: `link.py` for the connection, and `logix/tags.py` for decoding."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Hashable, Mapping, Sequence
 from typing import Any

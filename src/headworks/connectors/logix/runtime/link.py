@@ -4,8 +4,6 @@ The library encodes the requests, through private members. Its own I/O is not us
 an error, and loops forever if the connection is closed within a response.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import time

@@ -1,7 +1,5 @@
 """The Modbus driver of the poller. Read next: `unit.py` for the requests, and `modbus/fields.py` for decoding."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import Any, ClassVar

@@ -4,8 +4,6 @@ pymodbus only adds and removes the framing. Its decoders reject a padded respons
 exception 3, which would be indistinguishable from a device's refusal of the addresses.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Any, Protocol
 

@@ -3,8 +3,6 @@
 A wrong byte order at an address that is off by one can yield a plausible value, so the table shows all combinations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

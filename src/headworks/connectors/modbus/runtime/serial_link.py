@@ -3,8 +3,6 @@
 The port is opened here, because pymodbus only logs the cause of a failure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -1,7 +1,5 @@
 """Translates both forms of a Modbus stage into devices for the poller. Read next: `driver.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import cast

@@ -1,7 +1,5 @@
 """A non-blocking Modbus connection to one host. pymodbus frames all but the usual requests and responses."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

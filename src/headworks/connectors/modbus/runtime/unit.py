@@ -1,7 +1,5 @@
 """Reads the fields of one Modbus unit in as few requests as the device permits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ It is never reopened, so a message can only be acknowledged on the connection th
 thread is busy, for example with an unavailable target, a second thread sends the keepalives.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

@@ -4,8 +4,6 @@ A stage has one list of `fields`, and stores a missing one as a bad reading. So 
 stage, with filters that match no other kind.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Collection, Hashable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Detects that an MQTT session cannot keep up. Pure. The protocol reports neither a queue nor dropped messages."""
 
-from __future__ import annotations
-
 from math import inf
 
 PERIOD_S, PERIOD_BATCHES_MIN = 5.0, 3  # over which saturation is judged

@@ -3,8 +3,6 @@
 paho needs three reads and several objects for each message, which costs four times as much as the rest of a stage.
 """
 
-from __future__ import annotations
-
 import struct
 
 PUBLISH, PUBACK = 0x30, 0x40

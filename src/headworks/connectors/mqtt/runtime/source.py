@@ -5,8 +5,6 @@ The home has a copy for a target that is new or was deleted. Only the position a
 Read next: `connection.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import deque

@@ -4,8 +4,6 @@ If a link stalls for 20 seconds, the connection survives, and the messages of th
 that sends two messages after a quiet period looks the same, except that the broker has answered each ping meanwhile.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 PROBE_S = 3.0  # the silence after which the broker is pinged

@@ -1,7 +1,5 @@
 """An MQTT topic as a target. The position is committed after the broker has acknowledged the messages."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 

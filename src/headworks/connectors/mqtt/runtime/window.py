@@ -5,8 +5,6 @@ limit is at least the size of the largest batch, so only silence at that size is
 the suspicion: if messages were queued, they arrive as soon as the batch is acknowledged.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 PROMPT_S = 0.1  # plus two round trips: a message that follows an acknowledgement this soon was probably queued

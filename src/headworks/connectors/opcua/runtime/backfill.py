@@ -6,8 +6,6 @@ covers the outage if it reaches back to its start, the server has kept running, 
 Read next: `history.py` for the requests, and `backfill_source.py` for the records.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import AsyncIterator, Sequence
 from typing import NamedTuple

@@ -6,8 +6,6 @@ advance, because they could not be taken back. The source reports it until the h
 Read next: `backfill.py`, and `progress.py` for the position.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

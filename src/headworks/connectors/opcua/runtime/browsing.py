@@ -3,8 +3,6 @@
 asyncua's methods ignore the status of a browse result, so a folder that cannot be listed would look empty.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence

@@ -3,8 +3,6 @@
 The changes of one scan have the same status and time, so those fields are checked and encoded once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import repeat
 from operator import attrgetter

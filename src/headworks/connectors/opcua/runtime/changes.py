@@ -4,8 +4,6 @@ asyncua builds several objects and a task for each change, which is most of a st
 booleans are therefore read here. Every other value, and the rest of the response, is left to asyncua.
 """
 
-from __future__ import annotations
-
 import struct
 from functools import lru_cache
 from itertools import chain

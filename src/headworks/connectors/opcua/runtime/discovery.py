@@ -1,7 +1,5 @@
 """Lists the variables of an OPC UA server for `hw init --from`. Read next: `browsing.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from asyncua import ua

@@ -3,8 +3,6 @@
 A server has few continuation points, so none is kept between pages: the next page is a new request.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple

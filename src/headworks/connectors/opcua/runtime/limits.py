@@ -3,8 +3,6 @@
 A server need not advertise its limits, so a request that it rejects for its size is also split.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar

@@ -3,8 +3,6 @@
 Read next: `publishing.py`, which receives their changes.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ One time for all variables is not enough. A change from 10:00:00.9 may be stored
 time of each variable that has changed since. Source times are on the server's clock.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

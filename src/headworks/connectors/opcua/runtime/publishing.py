@@ -4,8 +4,6 @@ This replaces the publish loop of asyncua, which hides failed requests and expec
 instead of the revised one. See OPC 10000-4, "Re-establishing connections".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

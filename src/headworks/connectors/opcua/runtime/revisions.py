@@ -4,8 +4,6 @@ A revision is a warning if sampled changes are discarded, or if rows repeat old 
 not make the stage unhealthy.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The option `sample`: the latest readings of OPC UA variables as one row per device."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -4,8 +4,6 @@ asyncua provides the secure channel and the encoding. Its supervisor is not star
 whether to resume a session or to replace it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -3,8 +3,6 @@
 Read next: `subscription.py`, `change_records.py`, `rows.py` for the option `sample`, and `backfill_source.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

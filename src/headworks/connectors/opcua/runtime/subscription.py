@@ -7,8 +7,6 @@ After a short interruption, the session is resumed and the server delivers the c
 fails, a bad reading marks the gap, and a new session starts with the current values.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable

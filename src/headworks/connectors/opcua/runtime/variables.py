@@ -1,7 +1,5 @@
 """The variables of an OPC UA stage, from `fields`, `tags` and the option `subtree`."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections import Counter

@@ -4,8 +4,6 @@ Unless the address has `credentials=aws`, an explicit provider disables the libr
 variables, web identity and instance metadata.
 """
 
-from __future__ import annotations
-
 import html
 import re
 import time

@@ -7,8 +7,6 @@ Files are never deleted during a backup, which would miss both the old and the n
 A stage that has not imported pyarrow runs each round in a child process; see `history/files/arrow_calls.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A Parquet directory as the target of a recompute. Implemented in `history/changes/recomputed.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import chain
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Slots in an S3 bucket. Each has its own file name prefix, and its claim in the object `_headworks/PREFIX/claim`."""
 
-from __future__ import annotations
-
 from headworks.connector_api.claims import Slot
 from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.connectors.parquet.runtime.s3_storage import STATE

@@ -1,7 +1,5 @@
 """The finished files of a stage in a bucket. Read first: `history/files/storage.py`."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext, suppress
 
 import pyarrow as pa

@@ -11,8 +11,6 @@ Opening the target repeats step 3, and rewrites `last` to fence earlier processe
 Read next: `target.py`, `connectors/parquet/runtime/bucket.py`.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -1,7 +1,5 @@
 """Slots in a Parquet directory. Each has its own file name prefix, and its claim in the file `.PREFIX.claim`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress

@@ -8,8 +8,6 @@ schema. A lock excludes other processes of the stage.
 Read next: `history/files/parquet_columns.py`, and `history/files/arrow_calls.py` for why this avoids pyarrow.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

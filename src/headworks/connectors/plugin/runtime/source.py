@@ -1,7 +1,5 @@
 """The poller with a driver from an installed package."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from headworks import plugins

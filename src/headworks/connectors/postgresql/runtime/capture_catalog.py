@@ -6,8 +6,6 @@ to FULL in the transaction that publishes the table. FULL needs no index, and al
 Partitions are published under their own names, because publishing through the root omits the TRUNCATE of a partition.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Iterator, Sequence

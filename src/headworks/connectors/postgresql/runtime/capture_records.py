@@ -3,8 +3,6 @@
 Rows are converted column by column, which keeps most of the work out of Python loops.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence

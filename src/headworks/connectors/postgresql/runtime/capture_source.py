@@ -9,8 +9,6 @@ the position. The server also decodes commits that no standby has yet, so each b
 Read next: `capture_catalog.py`, `capture_records.py`, `pgoutput.py`, `records/captured_changes.py`.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import time

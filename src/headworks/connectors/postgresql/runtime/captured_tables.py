@@ -3,8 +3,6 @@
 Some DDL alters rows without logging them: a rewrite, a new column with a default, or an attached or detached partition.
 """
 
-from __future__ import annotations
-
 import base64
 import struct
 import zlib

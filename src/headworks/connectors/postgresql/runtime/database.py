@@ -1,7 +1,5 @@
 """`Database` for PostgreSQL. It also works through PgBouncer in transaction mode."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress

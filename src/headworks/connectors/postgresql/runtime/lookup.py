@@ -1,7 +1,5 @@
 """PostgreSQL tables as lookups."""
 
-from __future__ import annotations
-
 from headworks.connectors.postgresql.runtime.reader import PostgresqlReader
 from headworks.model.stage.specs import Address
 from headworks.stage.transforms.lookup_sources import Clients, TableLookup

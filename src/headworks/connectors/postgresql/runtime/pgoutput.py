@@ -3,8 +3,6 @@
 In this version the server sends only committed transactions, each in one piece and in commit order.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Identifies a source database, and opens the slots of a target database. The driver is imported on first use."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 

@@ -3,8 +3,6 @@
 Read next: `stage/databases/table_reader.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Any

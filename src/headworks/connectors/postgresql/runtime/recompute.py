@@ -1,7 +1,5 @@
 """PostgreSQL tables as targets of `hw stage recompute`."""
 
-from __future__ import annotations
-
 from headworks.connectors.postgresql.runtime.writer import PostgresqlWriter
 from headworks.stage.recompute.table_range import FROM_SECONDS, TableRange
 from headworks.stage.route import Route

@@ -3,8 +3,6 @@
 Blocking libpq calls would hold the GIL and stall the other stages of a worker, so all waits poll the socket.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 import time

@@ -4,8 +4,6 @@ The definitions are kept in the stage's memory, so a change during a stop is det
 attribute is harmless, like a column without a default.
 """
 
-from __future__ import annotations
-
 import json
 
 from headworks.connector_api.claims import digest

@@ -3,8 +3,6 @@
 The server parses strings and rejects invalid ones. These conversions catch the cases that it would accept but change.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

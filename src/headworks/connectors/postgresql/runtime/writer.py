@@ -1,7 +1,5 @@
 """The PostgreSQL dialect of table targets. Read next: `values.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from itertools import groupby

@@ -5,8 +5,6 @@ stream. A bookmark holds that count as of its entry: if 100 were added up to the
 follow it, then 20 were trimmed or deleted unread. If more than 50 follow it, this is no longer the same stream.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from typing import NamedTuple

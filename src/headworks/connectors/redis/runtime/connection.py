@@ -4,8 +4,6 @@ It uses redis-py's `Connection` instead of its client. The client retries comman
 into a dict, in a form that depends on its version.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The Redis driver of the poller. A device is a hash, or the keys with a prefix; one command reads it atomically."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Hashable, Mapping
 from dataclasses import replace

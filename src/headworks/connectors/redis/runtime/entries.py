@@ -6,8 +6,6 @@ A field that is valid JSON is that value, and any other is a string. A string is
 otherwise be read as something else. Fields that start with `hw-` hold the rest of the record.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable
 from contextlib import suppress

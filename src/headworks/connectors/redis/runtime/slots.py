@@ -6,8 +6,6 @@ epoch PARTITION SLOT       replaced by each process of the stage, which fences t
 added                      the stream's `entries-added` after the latest write of any stage
 """
 
-from __future__ import annotations
-
 from headworks.connector_api.claims import Slot
 from headworks.connectors.redis.runtime.connection import RedisConnection, pairs
 from headworks.model.stage.positions import Position

@@ -4,8 +4,6 @@ group whose acknowledgements could disagree with the target.
 Read next: `bookmarks.py`.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ with the entries, and the stage writes them again. Redis does not undo a script 
 first write. Read next: `slots.py`.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Mapping, Sequence

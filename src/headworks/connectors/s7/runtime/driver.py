@@ -1,7 +1,5 @@
 """The S7 driver of the poller. Read next: `link.py` for the protocol, and `s7/request_plan.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Hashable, Mapping, Sequence

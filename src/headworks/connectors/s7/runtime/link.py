@@ -4,8 +4,6 @@ The library supplies the transport and encodes the requests. Its client is not u
 response if one item has failed, and reports a missing block as truncated data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Sequence

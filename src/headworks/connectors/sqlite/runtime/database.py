@@ -1,7 +1,5 @@
 """An SQLite file as `Database`."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence

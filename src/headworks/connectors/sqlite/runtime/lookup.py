@@ -1,7 +1,5 @@
 """SQLite tables as lookups."""
 
-from __future__ import annotations
-
 from headworks.connectors.sqlite.runtime.reader import SqliteReader
 from headworks.model.stage.specs import Address
 from headworks.stage.transforms.lookup_sources import Clients, TableLookup

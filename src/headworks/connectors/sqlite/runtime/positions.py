@@ -1,7 +1,5 @@
 """Identifies a source database, and opens the slots of a target database."""
 
-from __future__ import annotations
-
 import os
 
 from headworks.connectors.sqlite.runtime.database import SqliteDatabase

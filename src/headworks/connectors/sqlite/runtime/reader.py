@@ -5,8 +5,6 @@ Any column can hold any value, so a record declares the type of a column only if
 Read next: `stage/databases/table_reader.py`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """SQLite tables as targets of `hw stage recompute`."""
 
-from __future__ import annotations
-
 from headworks.connectors.sqlite.runtime.writer import SqliteWriter
 from headworks.stage.recompute.table_range import FROM_SECONDS, TableRange
 from headworks.stage.route import Route

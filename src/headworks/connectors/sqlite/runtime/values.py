@@ -4,8 +4,6 @@ SQLite converts values according to a column's type affinity, even if that loses
 "01067" as 1067. A column without a type converts nothing, so numbers of unknown size get such a column.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from functools import partial

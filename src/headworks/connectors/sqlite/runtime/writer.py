@@ -1,7 +1,5 @@
 """The SQLite dialect of table targets. Read next: `values.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Builds the DescribeGroups entry of a group. Pure."""
 
-from __future__ import annotations
-
 from headworks.streams.broker.coordinator.group import ConsumerGroup
 from headworks.streams.broker.coordinator.group_state import GroupState
 from headworks.streams.protocol.groups import DescribeGroups

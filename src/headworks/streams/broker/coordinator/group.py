@@ -15,8 +15,6 @@ A *static* member has an instance id, and can rejoin within its session timeout 
 States: `group_state.py`. Called by `broker/group_coordinator.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 

@@ -10,8 +10,6 @@ From any state, a group becomes EMPTY when its last member leaves (DESERTED). On
 by `group.py`.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 

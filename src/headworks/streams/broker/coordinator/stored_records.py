@@ -14,8 +14,6 @@ ordinary write that can be replayed after a crash. Two more tagged fields hold t
 another the previous epoch, with which a producer may still request its current one.
 """
 
-from __future__ import annotations
-
 import struct
 from functools import lru_cache
 from itertools import chain, repeat

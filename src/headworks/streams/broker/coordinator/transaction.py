@@ -12,8 +12,6 @@ Time is an argument, and is wall-clock time because it is persisted. Errors are 
 `broker/transaction_coordinator.py` drives this state machine, stores it and writes the markers.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ An idle connection has no buffers: all connections read into the server's shared
 its own (`protocol/frames.py`). Malformed input closes only the offending connection.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import traceback

@@ -13,8 +13,6 @@ On Linux it uses epoll directly, which saves a third of the time per event compa
 Used by `server.py`.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import time

@@ -4,8 +4,6 @@ A new certificate or key applies to new connections within seconds. Changing the
 Failures are reported by `problems` and retried. TLS is handled by `tls_proxy.py`, which is imported lazily.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

@@ -4,8 +4,6 @@ If `native/socket_owners.py` fails on Linux, the tables in /proc/net are the fal
 peer has closed with owner root and inode 0.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Accepts clients and creates their connections. Read next: `connection.py`, `event_loop.py`."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 

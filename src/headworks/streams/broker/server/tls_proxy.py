@@ -6,8 +6,6 @@ authenticates clients (`broker/login.py`).
     client ── TLS ── this thread ── socket pair ── the broker's loop
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

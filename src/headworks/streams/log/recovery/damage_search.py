@@ -7,8 +7,6 @@ first, since they matter most. Writes in progress are ignored.
 Also used by clients to explain a failed read (`client/records.py`). Read next: `streams/log/reader.py`.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

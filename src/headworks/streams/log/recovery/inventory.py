@@ -9,8 +9,6 @@ thus detected by the broker on opening the partition (`streams/log/segments.py`)
 `state.json` is derived and may be deleted; then only a missing newest segment and impossible gaps are detected.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ and all corruption in internal topics, which it reads in full at startup. The br
 `runtime/broker/troubles`, for `hw status`. `damage_search.py` finds corruption in old records that are never read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from headworks.errors import Corrupt

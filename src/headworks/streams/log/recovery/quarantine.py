@@ -11,8 +11,6 @@ corrupt bytes in `<first offset>+<records>.damaged`, until an operator removes t
 Listed by `host/damage_list.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

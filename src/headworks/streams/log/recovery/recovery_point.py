@@ -5,8 +5,6 @@ crash, and a stale point only lengthens the next scan. It holds the written size
 reboots, and the synced size, which is always valid.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ Version 0.2.0 predates the log. It removes the file when it starts (see `Layout.
 its data. It would also lose records that only the log holds, so `suspend` turns the log off before a version change.
 """
 
-from __future__ import annotations
-
 import os
 import time
 import zlib

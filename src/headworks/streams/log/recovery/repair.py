@@ -8,8 +8,6 @@ and no offset is missing. The slow part runs in a thread, and the partition is r
 `streams/log/compaction_jobs.py` first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 

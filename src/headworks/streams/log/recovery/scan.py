@@ -8,8 +8,6 @@ reported, never skipped or truncated.
 `scan_past_damage` also finds the valid batches after a corrupt range. Used by `streams/log/segment.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 

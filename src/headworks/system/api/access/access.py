@@ -1,7 +1,5 @@
 """The endpoints behind `hw access`, and the exchange of grants between servers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

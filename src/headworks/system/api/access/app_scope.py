@@ -3,8 +3,6 @@
 A rule narrows the request before any forwarding to other nodes, calls `proceed`, and filters the merged response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import Any

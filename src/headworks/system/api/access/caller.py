@@ -1,7 +1,5 @@
 """The user on whose behalf the console or the SSH forced command sends a request."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from starlette.requests import HTTPConnection
 

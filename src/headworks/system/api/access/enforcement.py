@@ -1,7 +1,5 @@
 """Decides whether a grant may call an endpoint, and limits the request and its response accordingly."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

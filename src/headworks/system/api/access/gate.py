@@ -3,8 +3,6 @@
 Only the platform's own user gets this far, so the prefix can only narrow its access. `client/grant.py` adds it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """The endpoint that acknowledges many alerts at once. Servers also forward acknowledgements to it."""
 
-from __future__ import annotations
-
 from headworks.system.api.alarms.alerts import (
     Acknowledged,
     Acknowledgements,

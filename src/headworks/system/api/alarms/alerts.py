@@ -4,8 +4,6 @@ A server queries the other nodes here instead of through `forwarding/all_nodes.p
 as `shop/pump` for the name of a unit. `core/alarms/alerts.py` decides when a problem becomes an alert.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress

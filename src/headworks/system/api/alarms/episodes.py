@@ -1,7 +1,5 @@
 """Endpoints for single episodes, their notes, and the marks in trends. `history.py` lists them."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 

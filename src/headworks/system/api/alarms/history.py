@@ -1,7 +1,5 @@
 """The history of alerts. A server has the episodes of all nodes, and updates them before it responds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import cache

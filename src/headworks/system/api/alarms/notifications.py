@@ -1,7 +1,5 @@
 """Notifications over HTTP: the test message, and the coordination between servers."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.errors import Refused

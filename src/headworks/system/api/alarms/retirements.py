@@ -1,7 +1,5 @@
 """The endpoint that retires a device. Rules learn of it through `rule_reports.py`."""
 
-from __future__ import annotations
-
 import secrets
 
 import msgspec

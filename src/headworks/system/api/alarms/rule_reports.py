@@ -1,7 +1,5 @@
 """The endpoint to which the stage of a rule reports (`stage/alarms/alarm_reports.py`)."""
 
-from __future__ import annotations
-
 import msgspec
 from starlette.responses import Response
 

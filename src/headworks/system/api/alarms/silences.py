@@ -1,7 +1,5 @@
 """Endpoints for silences (`model/alarms/controls.py`)."""
 
-from __future__ import annotations
-
 import glob
 import secrets
 from urllib.parse import unquote

@@ -1,7 +1,5 @@
 """The fields and thresholds of alert rules, which the console draws in its trends."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import lru_cache
 

@@ -3,8 +3,6 @@
 `core/cluster/leader.py` computes them. `GET /v1/apps` shows the placement by app.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 

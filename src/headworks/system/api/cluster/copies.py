@@ -3,8 +3,6 @@
 Read next: `system/cluster/edge/name_claim.py`.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

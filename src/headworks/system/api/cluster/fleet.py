@@ -1,7 +1,5 @@
 """The releases, last contact and backlog of all nodes. They come from the cluster store, so no node is contacted."""
 
-from __future__ import annotations
-
 import time
 
 import msgspec

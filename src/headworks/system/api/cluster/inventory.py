@@ -1,7 +1,5 @@
 """The inventory of nodes, for `hw node show` and the console."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Self

@@ -1,7 +1,5 @@
 """The registration of an edge node with the hosted Kafka cluster. See `system/cluster/edge/edge_kafka.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The requests of `hw topic migrate`. Read next: `system/cluster/topics/hosted_topics.py`."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 
 import msgspec

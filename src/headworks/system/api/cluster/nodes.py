@@ -4,8 +4,6 @@ Other nodes may call endpoints with `nodes=True` through `system/cluster/listene
 `guests=True`. The implementation is in `system/cluster/membership.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

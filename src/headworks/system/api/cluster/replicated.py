@@ -1,7 +1,5 @@
 """Replicated services: their state and definitions for `hw`, and the exchange between servers."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Serves the cluster store to other nodes at `/v1/nodes/store`, a WebSocket with the protocol of `store/served`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 lazy from starlette.websockets import WebSocket

@@ -1,7 +1,5 @@
 """Lists the writes and deletions in the store: `/v1/changes?prefix=/user/recipes&after=12`."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 
 import msgspec

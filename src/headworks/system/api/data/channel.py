@@ -27,8 +27,6 @@ Each unit has its own connection and bounded queues, and is read only as fast as
 floods or stops reading cannot delay the others. `self.py` is the plain HTTP equivalent.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections import Counter

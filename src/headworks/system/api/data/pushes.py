@@ -1,7 +1,5 @@
 """Endpoints for sending messages to running units. `system/unit_data/pushes.py` stores them."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from functools import partial

@@ -6,8 +6,6 @@ A readiness report is acknowledged once it is committed. `channel.py` is the Web
 below /v1/self are in the modules of their resources.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Annotated

@@ -4,8 +4,6 @@ Data is sent as text if it is valid UTF-8, otherwise as base64 with the flag `ba
 `system/unit_data/shared_data.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 

@@ -11,8 +11,6 @@ on every node.
 Read next: `headworks/store/` (the store), `system/scheduling/store_changes.py` (the triggers).
 """
 
-from __future__ import annotations
-
 import msgspec
 from starlette.responses import Response
 

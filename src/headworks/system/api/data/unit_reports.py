@@ -1,7 +1,5 @@
 """Endpoints for an instance's reports. `system/unit_data/unit_reports.py` maintains the file."""
 
-from __future__ import annotations
-
 import asyncio
 
 from headworks import names

@@ -1,7 +1,5 @@
 """API representations of apps, releases and upgrades. Used by `apps.py` and `cluster_apps.py`."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -3,8 +3,6 @@
 Like any other change, an upgrade is tracked by its request. Its steps are in `core/releases/upgrades.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Collection, Iterable

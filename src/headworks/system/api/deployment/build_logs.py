@@ -1,7 +1,5 @@
 """The output of an app's build and test commands, for the console."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import suppress

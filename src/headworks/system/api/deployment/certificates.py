@@ -1,7 +1,5 @@
 """The endpoint behind `hw secret renew` (`system/proxy/renewal.py`)."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.system.api.context import ApiContext

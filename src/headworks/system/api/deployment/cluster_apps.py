@@ -4,8 +4,6 @@ The data comes from the cluster store, so any node can serve these requests. `sy
 carries out the changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path

@@ -3,8 +3,6 @@
 The client sends the digest that it last saw, so that concurrent changes cannot silently overwrite each other.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -6,8 +6,6 @@ does not reapply the file automatically.
 Called by `apps.py` for the app `main`. `core/config_history.py` keeps the earlier configurations.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The preview of a deployment, for `hw deploy --plan`."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

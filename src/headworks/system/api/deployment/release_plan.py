@@ -4,8 +4,6 @@ The plan matches that of `hw plan` for a file (`config/planning.py`), except tha
 change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -1,7 +1,5 @@
 """Secrets: the endpoints behind `hw secret`, and those between nodes (`system/secrets/distribution.py`)."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """The services that recipes provide, and data that no unit uses, for `hw service ls` and the console."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -3,8 +3,6 @@
 They are called by `operations/releases/fetching.py`, which fetches a source and prepares the release locally.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Lists volumes, for `hw volume` and the console. The API cannot allocate or delete them."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 Their journals are moved to `runtime/backup/system/<name>`, and can be restored from there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import tempfile

@@ -1,7 +1,5 @@
 """Keeps the change history current: collects pending changes, and adds the failures of accepted ones."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Events: the platform's history, for `hw events`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Describes the changing endpoints for the history. One that is not listed is recorded by its method and path."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

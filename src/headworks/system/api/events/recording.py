@@ -1,7 +1,5 @@
 """Records every call of a changing endpoint in the change history. Called by the dispatcher, `application.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

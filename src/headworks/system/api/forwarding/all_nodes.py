@@ -13,8 +13,6 @@ Read next: `headworks/names.py` (name resolution), `node_responses.py` (response
 (changes on other nodes).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any

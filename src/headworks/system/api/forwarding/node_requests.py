@@ -9,8 +9,6 @@ same ID on all nodes, and is reported here as `ID@edge-1` or `ID@edge-1+main`. R
 (`core/cluster/restart_order.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Mapping, Sequence

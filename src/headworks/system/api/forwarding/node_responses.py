@@ -4,8 +4,6 @@ Users of the calling node may have fewer privileges, and its console cannot reda
 leave the node. Program output is otherwise unchanged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 Used by `all_nodes.py` for queries and `node_requests.py` for changes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any

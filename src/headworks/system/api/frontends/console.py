@@ -3,8 +3,6 @@
 The console process resolves cookies and tokens through these endpoints, so it needs no state of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Literal, cast
 

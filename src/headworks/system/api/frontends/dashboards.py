@@ -1,7 +1,5 @@
 """The definitions of the console's dashboards."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.model.history.dashboards import DashboardSpec

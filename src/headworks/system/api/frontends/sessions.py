@@ -4,8 +4,6 @@ A session's private data requires its token. What it publishes are ordinary valu
 users can read. `system/processes/sessions.py` manages the processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import secrets

@@ -1,7 +1,5 @@
 """One stage with its source, targets and progress, for its page in the console."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks import names

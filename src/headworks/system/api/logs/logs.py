@@ -1,7 +1,5 @@
 """Serves the log lines that `hw logs` reads from files, for clients without access to those files."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Mapping

@@ -3,8 +3,6 @@
 `host/output/stream.py` reads, redacts and encodes it, in a separate process for each client.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

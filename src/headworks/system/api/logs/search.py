@@ -1,7 +1,5 @@
 """Searches the output of all units, for clients without access to the files. See `host/output/search.py`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks import names

@@ -1,7 +1,5 @@
 """Internal statistics of the system process, for `hw debug`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

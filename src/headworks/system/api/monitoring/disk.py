@@ -3,8 +3,6 @@
 The cleanup itself is in `system/cleanup/disk_cleaner.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

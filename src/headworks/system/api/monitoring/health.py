@@ -3,8 +3,6 @@
 `system/health/monitor.py` performs the checks.
 """
 
-from __future__ import annotations
-
 from msgspec import structs
 from starlette.responses import PlainTextResponse
 

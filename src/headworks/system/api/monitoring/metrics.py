@@ -3,8 +3,6 @@
 `METRICS` lists each one with its type and help text. The reference in the docs is generated from it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress

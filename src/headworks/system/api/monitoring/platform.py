@@ -1,7 +1,5 @@
 """The platform as a whole, for `hw status`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -3,8 +3,6 @@
 A broken unit is one problem, however many units depend on it. The text is that of `hw why` (`views/explanations.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from itertools import islice

@@ -3,8 +3,6 @@
 Also guards `hw node rm`, from the last check-in of the node.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The notes and alarm episodes that a trend shows. Read next: `signals/annotations.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from functools import cache

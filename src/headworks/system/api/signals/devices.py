@@ -1,7 +1,5 @@
 """Endpoints for the readings, states and labels of devices. Read next: `headworks/signals/`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Any, Self, cast, get_args

@@ -4,8 +4,6 @@ A batch is decoded in one pass, and reading by reading only if that fails. Calle
 name) and `system/api/data/channel.py` (a list).
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

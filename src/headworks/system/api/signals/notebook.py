@@ -5,8 +5,6 @@ Secrets are removed from a text before it is stored, because every viewer and se
 Read next: `system/signals/notebook.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Endpoints for the notes on trends; `annotations.py` lists them. Read next: `notebook.py`."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """The search for live signals, to which `console/signals.py` adds those in archives. Read next: `signals/live.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Mapping
 from typing import Self

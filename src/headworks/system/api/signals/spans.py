@@ -1,7 +1,5 @@
 """Endpoints for the collection spans of sources. Read next: `system/unit_data/collection_spans.py`."""
 
-from __future__ import annotations
-
 from headworks import names
 from headworks.errors import NotFound, Refused
 from headworks.model.signals.spans import KEEPS_STATES_PATH, NODES_PATH, PATH, CollectingSources, SignalTopic

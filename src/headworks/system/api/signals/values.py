@@ -11,8 +11,6 @@ counts the readings dropped because the client was slow. An empty line every `KE
 Read next: `headworks/values/` (the engine), `system/api/data/channel.py` (high-volume writes).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

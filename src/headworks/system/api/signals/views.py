@@ -1,7 +1,5 @@
 """Endpoints for saved views. Read next: `notebook.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated
 

@@ -5,8 +5,6 @@ These commands need the stage's user, files and secrets, so the stage's node run
 Called by `operations/topics/stage_commands.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

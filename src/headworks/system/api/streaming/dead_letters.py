@@ -1,7 +1,5 @@
 """The backlog of a dead-letter topic, for the console."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks.system.api.context import ApiContext

@@ -4,8 +4,6 @@ The broker sees only group members. Stages and data triggers consume without joi
 leaves a whole window of records uncommitted. Used by `records.py`, `supervision/graph.py` and `groups.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 
 import msgspec

@@ -4,8 +4,6 @@ A reset has two steps, as in `hw topic reset`: the client previews the offsets f
 submits exactly those. The user therefore sees the offsets at which the group will resume.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

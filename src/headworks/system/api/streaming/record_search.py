@@ -4,8 +4,6 @@ A filter may match very few records, so a search stops after `SEARCH_S` and retu
 Each record appears in exactly one page. Called by `records.py`.
 """
 
-from __future__ import annotations
-
 import heapq
 import time
 from collections import deque

@@ -7,8 +7,6 @@
 These serve users and dashboards, like `hw topic`. Programs that process records use the Kafka protocol.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import heapq

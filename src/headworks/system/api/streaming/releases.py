@@ -1,7 +1,5 @@
 """The releases of stages: the verdicts that a stage needs, and the records that each release has processed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from itertools import groupby

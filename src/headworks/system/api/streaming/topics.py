@@ -3,8 +3,6 @@
 Read next: `system/processes/broker.py`, `system/processes/declared_topics.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Literal

@@ -1,7 +1,5 @@
 """The process settings of a unit, for `hw exec`. They contain secrets, so other nodes cannot request them."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

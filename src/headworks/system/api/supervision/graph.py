@@ -5,8 +5,6 @@ inferred from consumer groups named after a unit, as `headworks.unit` names them
 `hw-producer` header of its newest records.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -7,8 +7,6 @@ input it took. If a retry of the failed run is pending, the rerun replaces it (`
 Called by `requests.py` and `why.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

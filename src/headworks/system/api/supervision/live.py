@@ -14,8 +14,6 @@ Unit updates are built when the client is ready to read, so a slow client skips 
 stale one. Events and log lines are queued, and the oldest are dropped on overflow.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

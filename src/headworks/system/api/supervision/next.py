@@ -1,7 +1,5 @@
 """Upcoming scheduled times, for `hw next`. They are computed in `views/upcoming.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from operator import attrgetter

@@ -3,8 +3,6 @@
 Only messages that mean the same in every language and library are recognized.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 The effect of a pause is defined in `core/supervision/start_blockers.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -8,8 +8,6 @@ Recent requests are in the state. All are in the journal `runtime/system/request
 chain can be followed across both.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable, Iterator, Mapping

@@ -4,8 +4,6 @@ Past runs come from the history, and upcoming ones from `views/upcoming.py`. A u
 the range is divided into slots, and a unit's runs with the same result in the same slot are aggregated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal

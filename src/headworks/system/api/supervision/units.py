@@ -3,8 +3,6 @@
 The functions below the endpoints are pure functions of a `Snapshot`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from operator import attrgetter

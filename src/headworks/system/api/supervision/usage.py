@@ -1,7 +1,5 @@
 """The CPU and memory history of an instance, for the console's charts. The samples come from its reports."""
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec import Struct

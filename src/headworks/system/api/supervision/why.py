@@ -1,7 +1,5 @@
 """The endpoint behind `hw why`. The text comes from `views/explanations.py`."""
 
-from __future__ import annotations
-
 import msgspec
 
 from headworks import names

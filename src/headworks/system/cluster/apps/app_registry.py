@@ -6,8 +6,6 @@ survives the failure of the node that made it.
 Used by `assignment.py`, `leader.py`, `release_fetch.py` and `system/api/deployment/cluster_apps.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress

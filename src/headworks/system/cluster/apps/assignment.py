@@ -7,8 +7,6 @@ accept`.
 A new release is rolled out like a local `hw deploy`, including smoke tests and rollback.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress

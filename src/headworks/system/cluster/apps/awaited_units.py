@@ -10,8 +10,6 @@ alternates between two keys, like a task record (`leases/task_store.py`).
 The keys are in `model/cluster/remote_dependencies.py`, and the decisions in `core/cluster/remote_dependencies.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec.structs import replace

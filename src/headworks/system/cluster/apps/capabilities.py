@@ -3,8 +3,6 @@
 The results depend on the caller's user and cgroup, so they are valid only in the system process.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

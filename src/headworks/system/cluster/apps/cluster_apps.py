@@ -15,8 +15,6 @@ other apps stay local.
 Used by `membership.py` and `system/api/deployment/cluster_apps.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Mapping

@@ -4,8 +4,6 @@ Every node does this, not only the leader, so that alerts work on whichever node
 The comparison is in `core/cluster/convergence.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -14,8 +14,6 @@ them. The single-node equivalent is `system/processes/app_tree.py`.
 Used by `leader.py` and `cluster_apps.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress

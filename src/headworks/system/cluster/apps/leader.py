@@ -9,8 +9,6 @@ After connecting, the leader gives unseen nodes a grace period, because all node
 A node whose heartbeat it saw expire, even before the election, gets no grace period.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress

@@ -8,8 +8,6 @@ fails, the node returns to its former assignment instead of removing the app.
 Used by `assignment.py` and `cluster_apps.py`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Set
 

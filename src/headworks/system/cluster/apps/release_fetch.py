@@ -7,8 +7,6 @@ A failed preparation is retried with exponential backoff, and at once after a se
 again. A release that was rolled back is not retried.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Read next: `core/cluster/remote_bindings.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec.structs import replace

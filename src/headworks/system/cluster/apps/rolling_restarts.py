@@ -3,8 +3,6 @@
 Read next: `core/cluster/restart_order.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Set

@@ -9,8 +9,6 @@
 The rules are in `core/cluster/edge_grants.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path

@@ -6,8 +6,6 @@ keeps the ACLs in step with the grants, and deletes the accounts of removed node
 Started by `topics/cluster_topics.py`. Read next: `streams/kafka/accounts.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 

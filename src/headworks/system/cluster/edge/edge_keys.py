@@ -5,8 +5,6 @@ Servers trust the entries that they read, so each value from an edge node is val
 Enforced by `edge_store.py`.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Callable, Mapping

@@ -8,8 +8,6 @@ copy of a singleton. Ownership is recorded in the store, so a lease can be renew
 Served by `api/cluster/served_store.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Callable

@@ -6,8 +6,6 @@ migrations. The servers come from the member list, which `members.py` watches an
 Used by `store/cluster_store.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

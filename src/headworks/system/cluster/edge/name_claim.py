@@ -6,8 +6,6 @@ after its own reboot. Meanwhile it publishes a claim, for which the servers rais
 Used by `members.py`. Read next: `system/api/cluster/copies.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

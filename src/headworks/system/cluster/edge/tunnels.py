@@ -9,8 +9,6 @@ behind. Requests inside the tunnel use mutual TLS like any other, so the loopbac
 The OpenSSH options are in `nodes/openssh.py`; `peers.py` sends the requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

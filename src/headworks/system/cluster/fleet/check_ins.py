@@ -4,8 +4,6 @@ They provide the last contact for `hw node status`, and let a rollout detect an 
 expires (`core/cluster/fleet.py`). Their timestamps also reveal a node whose clock differs (`clock_skew.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

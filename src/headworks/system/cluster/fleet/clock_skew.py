@@ -3,8 +3,6 @@
 It costs no traffic, except for one extra check-in after a node's clock was set.
 """
 
-from __future__ import annotations
-
 import time
 
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE, span

@@ -1,7 +1,5 @@
 """The inputs of this node's check-ins (`check_ins.py`) that other components of the system process provide."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ has once had this version is left alone, so a deliberate rollback lasts. A faile
 suspends further attempts. The job is `operations/self_update/cluster.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -3,8 +3,6 @@
 Used by `unit_leases.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress

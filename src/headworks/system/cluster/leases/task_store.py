@@ -9,8 +9,6 @@ A restored store has stale records. The task's last holder rewrites its record b
 Used by `unit_leases.py`. The contents of a record and the takeover are in `core/cluster/task_records.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from typing import Protocol

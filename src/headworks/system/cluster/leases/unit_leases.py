@@ -12,8 +12,6 @@ A node that cannot commit, as on a full disk, starts nothing. It keeps its runni
 Used by `apps/cluster_apps.py`, and by `system/runs/effects.py` before each start of such a unit.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ The response to an HTTP-01 challenge is `TOKEN.THUMBPRINT`. So nginx on any node
 from its thumbprint alone, without a reload.
 """
 
-from __future__ import annotations
-
 import hashlib
 import threading
 from base64 import urlsafe_b64encode

@@ -3,8 +3,6 @@
 A copy is named after its content, so a renewal changes nginx's configuration. Everything here blocks.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ssl
 import time

@@ -10,8 +10,6 @@ The kernel of a frozen machine completes a handshake, so a probe also waits unti
 Used by `published_ports.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

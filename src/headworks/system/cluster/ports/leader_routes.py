@@ -9,8 +9,6 @@ being the leader, or when another member confirms that it is.
 Used by `published_ports.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -6,8 +6,6 @@ serves its own digest on a socket. The same check detects an nginx that never fi
 Used by `published_ports.py` and `system/proxy/`. All methods block: call them in a thread.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -13,8 +13,6 @@ partition a healthy quorum.
 Used by `membership.py`. The nginx configuration is in `headworks/nodes/published.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

@@ -7,8 +7,6 @@ The store can be migrated (`store_move.py`). A node that missed a migration lear
 or by polling other nodes while it is disconnected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

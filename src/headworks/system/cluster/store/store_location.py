@@ -4,8 +4,6 @@ Nodes exchange the store's passwords, so a new machine needs no secret files, an
 only one node. A node whose own platform.yaml configures the store reads its own `secrets/`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

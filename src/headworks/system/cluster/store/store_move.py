@@ -7,8 +7,6 @@ they return.
 Used by `system/api/cluster/nodes.py`, and by `membership.py` when platform.yaml configures another location.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from contextlib import suppress

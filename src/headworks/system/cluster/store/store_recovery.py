@@ -4,8 +4,6 @@ The snapshot is the dump that `hw restore` has left, or else a new dump of this 
 `system/api/cluster/nodes.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 

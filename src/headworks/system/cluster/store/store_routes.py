@@ -7,8 +7,6 @@ route only with a newer one.
 Used by `ports/published_ports.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

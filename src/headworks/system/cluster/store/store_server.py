@@ -4,8 +4,6 @@ Apps are started and deployed through the cluster store, so stopping the app tha
 Used by `apps/cluster_apps.py` and `system/api/cluster/nodes.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

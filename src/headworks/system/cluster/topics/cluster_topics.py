@@ -11,8 +11,6 @@ outage, the saved location stays in effect (`nodes/topic_location.py`).
 Used by `topics_start.py`. Read next: `nodes/topic_link.py`, `processes/broker.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import time

@@ -4,8 +4,6 @@ The command holds a file lock, and the embedded broker stays down while it does,
 migration commits when the storing node saves its new topic location; `cluster_topics.py` then publishes it.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

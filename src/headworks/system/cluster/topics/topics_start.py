@@ -1,7 +1,5 @@
 """Starts `cluster_topics.py` once the home is a cluster member. A standalone platform never imports it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ The node that stores the topics reports them. All servers report those of a Kafk
 since the others may belong to anyone. Edge nodes never poll a remote broker.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Container
 from contextlib import suppress

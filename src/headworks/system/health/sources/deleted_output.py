@@ -1,7 +1,5 @@
 """Running units whose output files were deleted. They keep writing to files that nobody can read."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.host.output.files import directory_of, run_numbers

@@ -9,8 +9,6 @@ A later line replaces a unit's incident, unless the pattern's group `incident` t
 The first searches also find the incidents of stages that exited while the system process was down.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import zlib

@@ -1,7 +1,5 @@
 """Extras that a reinstallation has removed. Running stages work without them, and fail at their next start."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

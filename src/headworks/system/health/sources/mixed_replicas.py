@@ -1,7 +1,5 @@
 """Replicas that hold the results of several versions of a query, as `stage/capture/query_watch.py` has recorded."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Conditions of the cluster: its store, nodes that are down, and the conditions that other nodes report."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from headworks.model.health.conditions import Condition, Kind

@@ -1,7 +1,5 @@
 """Conditions of automatic rollbacks of the platform itself. Those of apps are in `core/releases/release_alerts.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from headworks.core.config_history import applied_before

@@ -1,7 +1,5 @@
 """Conditions of topics in which several edge nodes write the same key, so that their readings merge."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 

@@ -5,8 +5,6 @@ historical or wrong, so a backlog is late only if it has also been observed for 
 soon as either measure exceeds the limit, because the observation restarts with each system process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from math import inf
 

@@ -3,8 +3,6 @@
 Units that wait for a broken one are counted with it and raise no alert of their own, so one cause is one alert.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Gives a run its own cgroup, and rejects limits that this node cannot enforce."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Podman, its monitor and the container all stay in the run's cgroup, so the boot 
 processes. Podman's own view of a container's state is never trusted: it is wrong after an OOM kill.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

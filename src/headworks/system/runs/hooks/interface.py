@@ -4,8 +4,6 @@ Every phase must be idempotent. After a crash or a reconnect, `prepare` and `acq
 that has already started. An `Error` or `OSError` from either fails only that run, and `hw why` shows the message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The ordered list of run hooks. Add new hooks here."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from headworks.host.clock import Clock

@@ -1,7 +1,5 @@
 """Keeps a provisioned service from opening its data with another major version, as after a system update."""
 
-from __future__ import annotations
-
 import subprocess
 
 from headworks.config.recipes.versions import major, reported_version

@@ -4,8 +4,6 @@ A stage that does not stop takes its worker with it (`stage/worker.py`). That on
 misses readings. Live sources therefore never share a worker with a stage whose query or target can block.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from functools import lru_cache

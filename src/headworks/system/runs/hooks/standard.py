@@ -1,7 +1,5 @@
 """The run hooks that need only a few lines each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 

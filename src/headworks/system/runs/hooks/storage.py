@@ -1,7 +1,5 @@
 """The run hook for persistent data: volumes, `data:` and `shared:`. Read next: `host/volumes/local.py`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from headworks.host.data_directories import credentials, prepare_data_dir

@@ -1,7 +1,5 @@
 """The messages between a `Link` and the transport, as lines of JSON. A link makes one call at a time."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

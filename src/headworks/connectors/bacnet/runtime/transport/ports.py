@@ -4,8 +4,6 @@ A fixed port has one socket for all devices. It is bound exclusively, so it neit
 program nor loses its own. Without a fixed port, each endpoint has its own socket, which no other device can congest.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

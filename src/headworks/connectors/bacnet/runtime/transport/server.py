@@ -1,7 +1,5 @@
 """The thread of the transport. Unlike the rest of a connector's state, it belongs to the process and not to a stage."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -5,8 +5,6 @@ repeated after 1.5 s, the next one would wait 3.2 s. So a request is repeated on
 recent response times, and the next one waits for the second response.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Finds devices with one Who-Is broadcast. Only discovery uses it, and only for a broadcast address."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack, closing, suppress
 

@@ -6,8 +6,6 @@ that cannot be decoded, or a lost connection. An alias is used only within the b
 with a value that cannot be attributed is also a dead letter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Literal

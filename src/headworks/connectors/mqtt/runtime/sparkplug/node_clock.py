@@ -7,8 +7,6 @@ delay. So the fastest message is the best measure, and those that were held up k
 A historical value does not say whether the clock was set before or after it, so it needs an unchanged offset.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 DELAY_MS_MAX = 60_000  # of a message; beyond it, the clock has been set back

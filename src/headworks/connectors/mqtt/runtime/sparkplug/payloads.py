@@ -3,8 +3,6 @@
 A data message may omit the names and types of its metrics, so values stay raw until `value_of` gets the type.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from base64 import b64encode

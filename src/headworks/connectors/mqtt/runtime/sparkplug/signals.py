@@ -3,8 +3,6 @@
 Each value of a metric has its own key, like a variable of OPC UA, because each has its own time and quality.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from datetime import UTC, datetime

@@ -4,8 +4,6 @@ It uses a clean session, as the specification demands of a host: queued messages
 It publishes no state of its own, and with the option `rebirth`, one command.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 A message is a sequence of numbered fields. Its schema is not on the wire, so the caller names the kind of each field.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from typing import Any
