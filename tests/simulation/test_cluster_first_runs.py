@@ -11,7 +11,6 @@ from functools import partial
 from itertools import combinations
 from math import inf
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 from msgspec.structs import replace
@@ -33,7 +32,6 @@ from support.sizes import size
 STRIDE = size("POWER_CUT_STRIDE", 1, gate=12)
 OFF_S, CLOSES_S, OPENS_S = 40.0, 45, 130  # the last two count from the start of the simulation
 WORKERS = NodeChoice(names=("n2", "n3"))
-T = TypeVar("T")
 
 
 class Scenario:
@@ -126,7 +124,7 @@ class Scenario:
         return found + self.faults() + self.untested()
 
 
-def simulate(root: Path, script: Callable[[Scenario], Awaitable[T]], stops_in_s: float = 0.05) -> T:
+def simulate[T](root: Path, script: Callable[[Scenario], Awaitable[T]], stops_in_s: float = 0.05) -> T:
     async def run() -> T:
         scenario = Scenario(world, builds)
         await world.admit()

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -37,7 +36,6 @@ PLACEMENT = {
     "agent": (NodeChoice(every=True), None),
     "worker": (NodeChoice(names=("n2", "n3")), None),
 }
-T = TypeVar("T")
 
 
 class Scenario:
@@ -105,7 +103,7 @@ class Scenario:
         return [] if all(map(self.status, self.systems)) else self.deviations()
 
 
-def simulate(root: Path, seed: int, units: tuple[str, ...], script: Callable[[Scenario], Awaitable[T]]) -> T:
+def simulate[T](root: Path, seed: int, units: tuple[str, ...], script: Callable[[Scenario], Awaitable[T]]) -> T:
     with simulated_time() as loop:
         builds, behaviours = Builds(root), {f"{APP}/{unit}": Behaviour(lambda _: 1e9) for unit in units}
         world = World(seed, {}, behaviours, loop, system_type=partial(DeployingSystem, builds))

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from headworks.core.apply_config import with_derived
 from headworks.core.cluster.placement import assignment_of
@@ -48,7 +48,6 @@ APP = "a"
 WALL_S = 1_700_000_000.0  # the initial wall clock time
 NO_HOME = Path("/dev/null")  # nodes reload their state from the store
 FROZEN_S = 0.8  # Linux kills boot this long after a missed deadline
-T = TypeVar("T")
 
 
 class _NoWaiting(selectors.DefaultSelector):
@@ -74,7 +73,7 @@ class SimulatedTime(asyncio.SelectorEventLoop):
     def time(self) -> float:
         return self._clock.now
 
-    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:
+    def run_in_executor[T](self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:
         """Run without a thread, whose timing would not be reproducible."""
 
         async def call() -> T:
@@ -116,7 +115,7 @@ class Link:
         """Switch to another store."""
         self._engine = engine
 
-    async def _call(self, work: Callable[[], Awaitable[T]], *, writes: bool = False) -> T:
+    async def _call[T](self, work: Callable[[], Awaitable[T]], *, writes: bool = False) -> T:
         await asyncio.sleep(self._random.uniform(0.0005, 0.005))
         if self.is_down:
             await asyncio.sleep(self._random.choice((0.0, 0.1, 5.0)))
@@ -162,7 +161,7 @@ class Link:
     async def close(self) -> None:
         return None
 
-    async def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    async def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         async for batch in self._engine.watch(prefix, since):
             if self.is_down:
                 raise Unavailable("the link is down")

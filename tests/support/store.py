@@ -13,7 +13,7 @@ import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from pathlib import Path
-from typing import Any, ParamSpec
+from typing import Any
 
 import msgspec
 
@@ -26,7 +26,6 @@ from headworks.store.remote import Remote
 from support.store_memory import LIMITS, Memory
 from support.store_remote import connecting, serving
 
-P = ParamSpec("P")
 TIMEOUT_S = 60.0
 LEASE_TTL_S_MIN = 0.3
 FORMAT_1 = """
@@ -41,7 +40,7 @@ CREATE TABLE idem (seq INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, outcome BLO
 """
 
 
-def asynchronous(test: Callable[P, Awaitable[None]]) -> Callable[P, None]:
+def asynchronous[**P](test: Callable[P, Awaitable[None]]) -> Callable[P, None]:
     """Run an async test in an event loop of its own, for at most two minutes."""
 
     @functools.wraps(test)

@@ -12,7 +12,6 @@ import secrets
 import time
 import uuid
 from collections.abc import AsyncGenerator, Iterable
-from typing import TypeAlias
 
 from headworks.store.errors import Compacted, HistoryLost, LeaseNotFound, NotSent, TooLarge
 from headworks.store.movable import Movable
@@ -42,7 +41,7 @@ from headworks.store.types import (
 )
 from headworks.store.validation import below
 
-Events: TypeAlias = list[Event]
+type Events = list[Event]
 
 BOOKMARK_EVERY_S = 5.0
 HISTORY_REVS = 10_000  # kept at least; twice as many at most
@@ -103,7 +102,7 @@ class Memory:
             self._commit(events)
         return TxnResult(ok, self._rev, results)
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         return self._follow(prefix, since or self._token(self._rev))
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:
@@ -202,7 +201,7 @@ class Memory:
         if events:
             self._commit(events)
 
-    async def _follow(self, prefix: str, since: Token) -> AsyncGenerator[Batch, None]:
+    async def _follow(self, prefix: str, since: Token) -> AsyncGenerator[Batch]:
         start, end = below(prefix)
         at = since.rev
         if (since.store_id, since.epoch) != (self._store_id, self._epoch):
@@ -230,5 +229,5 @@ class Memory:
 class Deaf(Movable):
     """An engine whose watches do not report a move."""
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         return super().watch("/nothing" if prefix == STATE else prefix, since)

@@ -92,10 +92,10 @@ class WatchMutant(Mutant):
     def bend(self, batch: Batch) -> list[Batch]:
         raise NotImplementedError
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         return self._bent(super().watch(prefix, since))
 
-    async def _bent(self, changes: AsyncGenerator[Batch, None]) -> AsyncGenerator[Batch, None]:
+    async def _bent(self, changes: AsyncGenerator[Batch]) -> AsyncGenerator[Batch]:
         async with aclosing(changes):
             async for batch in changes:
                 for bent in self.bend(batch) if batch.events else [batch]:
@@ -141,12 +141,12 @@ class OvertakesWithBookmarks(WatchMutant):
 
 
 class ResumesTooLate(Mutant):
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         return super().watch(prefix, since and msgspec.structs.replace(since, rev=since.rev + 1))
 
 
 class ResumesTooEarly(Mutant):
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         return super().watch(prefix, since and msgspec.structs.replace(since, rev=max(0, since.rev - 1)))
 
 

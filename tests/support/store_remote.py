@@ -10,7 +10,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 from websockets.asyncio.client import ClientConnection, unix_connect
@@ -22,7 +22,7 @@ from headworks.store.link import Connection
 from headworks.store.prefixed import PrefixedEngine
 from headworks.store.served import serve
 
-Wrap: TypeAlias = Callable[[Any], Connection]
+type Wrap = Callable[[Any], Connection]
 
 
 def connecting(socket: Path, wrap: Wrap = lambda connection: connection) -> Callable[[], Awaitable[Connection]]:

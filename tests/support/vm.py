@@ -10,13 +10,12 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from headworks.home import Layout
 from headworks.host.cgroups.delegation import holder_name
 from support.waiting import wait_for
 
-T = TypeVar("T")
 Mode = Literal["service", "user", "root", "login"]
 
 ROOT = Path(__file__).parents[2]
@@ -38,7 +37,7 @@ chmod +x {HW}
 """
 
 
-def eventually(condition: Callable[[], T], what: str) -> T:
+def eventually[T](condition: Callable[[], T], what: str) -> T:
     """Like `wait_for`, with a deadline that suits emulation."""
     return wait_for(condition, what, timeout_s=TIMEOUT_S / 2)
 

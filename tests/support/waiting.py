@@ -7,11 +7,8 @@ seen, or the last error if the condition kept raising. To wait for a platform's 
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from support.time_limits import Deadline
-
-T = TypeVar("T")
 
 TIMEOUT_S = 60.0
 EVERY_S = 0.02
@@ -20,7 +17,7 @@ EVERY_S_MAX = 0.5  # a slow condition, such as a command, uses at most half a CP
 LONG_WAIT_S, EVERY_LONG_S_MAX = 5.0, 2.0  # and a quarter once the wait is long
 
 
-def wait_for(condition: Callable[[], T], what: str = "", *, timeout_s: float = TIMEOUT_S) -> T:
+def wait_for[T](condition: Callable[[], T], what: str = "", *, timeout_s: float = TIMEOUT_S) -> T:
     """Call `condition` until it returns something true, and return that. Exceptions count as "not yet"."""
     began_at = time.monotonic()
     deadline = Deadline(timeout_s)
@@ -39,7 +36,9 @@ def wait_for(condition: Callable[[], T], what: str = "", *, timeout_s: float = T
             time.sleep(min(max(pause_s, 3 * poll_s), EVERY_LONG_S_MAX))
 
 
-async def wait_for_async(condition: Callable[[], Awaitable[T]], what: str = "", *, timeout_s: float = TIMEOUT_S) -> T:
+async def wait_for_async[T](
+    condition: Callable[[], Awaitable[T]], what: str = "", *, timeout_s: float = TIMEOUT_S
+) -> T:
     """As `wait_for`, for a condition that is awaited and for code that shares the event loop with the test."""
     deadline = Deadline(timeout_s)
     while True:
@@ -65,7 +64,7 @@ async def until(condition: Callable[[], object], what: str = "") -> None:
     await wait_for_async(holds, what or _name(condition))
 
 
-def _try(condition: Callable[[], T]) -> tuple[T | None, Exception | None]:
+def _try[T](condition: Callable[[], T]) -> tuple[T | None, Exception | None]:
     try:
         return condition(), None
     except Exception as caught:

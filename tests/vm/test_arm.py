@@ -10,14 +10,12 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TypeVar
 
 import pytest
 
 from support.vm import TREE, Vm, VmPlatform
 from support.waiting import wait_for
 
-T = TypeVar("T")
 POLL_S, TIMEOUT_S = 10, 1800
 READ_PARQUET = "import pyarrow.parquet as pq, sys; print(*set(pq.read_table(sys.argv[1])['key'].to_pylist()))"
 LIMITED = """
@@ -50,7 +48,7 @@ def platform(arm: Vm, request: pytest.FixtureRequest) -> Iterator[VmPlatform]:
     assert oom_kills(arm) == kills
 
 
-def eventually(condition: Callable[[], T], what: str) -> T:
+def eventually[T](condition: Callable[[], T], what: str) -> T:
     """Poll rarely: each attempt takes the only CPU from the platform."""
 
     def attempt() -> T:

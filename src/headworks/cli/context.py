@@ -16,7 +16,7 @@ import click
 
 from headworks.cli.recorded_commands import CommandRecord
 from headworks.cli.text import Display, wrap_line
-from headworks.client import OUTAGE_TIMEOUT_S, Client, Shape
+from headworks.client import OUTAGE_TIMEOUT_S, Client
 from headworks.client.find_home import find_home, label
 from headworks.client.responses import Unreachable
 from headworks.client.waiting import trouble_of
@@ -35,7 +35,7 @@ lazy from headworks.host.platform_service import keep_right_to_start
 # Responses that `-o jsonl` prints as a single line, even if they contain lists.
 SINGLE_OBJECT_SCHEMAS = ("hw.request/1", "hw.error/1", "hw.validate/1", "hw.status/1", "hw.version/1")
 REASONS_MAX, NAMES_SHOWN_MAX = 3, 10  # limits for reporting unreachable nodes
-View = Callable[[Shape, Display], Iterable[str]]
+type View[Shape] = Callable[[Shape, Display], Iterable[str]]
 
 
 class SentConfig(Protocol):
@@ -131,7 +131,9 @@ class CliContext:
         """Whether the output format is human-readable text."""
         return self.form in ("table", "wide")
 
-    def show(self, response: Shape, view: View[Shape], names: Callable[[Shape], Iterable[str]] | None = None) -> None:
+    def show[Shape: Mapping[str, Any]](
+        self, response: Shape, view: View[Shape], names: Callable[[Shape], Iterable[str]] | None = None
+    ) -> None:
         """Print a response in the requested format. Exits with status 69 if it is stale."""
         if self.form == "name" and names is not None:
             lines: Iterable[str] = names(response)

@@ -13,13 +13,12 @@ Read next: `remote/policy.py`, `recorded_commands.py` and `linux_commands.py`, w
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 
 import click
 
 lazy from headworks.roles import Role
 
-Command = TypeVar("Command", bound=click.Command)
 # With "by_api", the endpoints record the changes, and the command calls `record_change` for any others.
 Recorder = Literal["by_api", "by_command"]
 _ATTRIBUTE = "headworks_declaration"  # on the command, so that aliases and guarded copies keep it
@@ -44,7 +43,7 @@ class Declaration(NamedTuple):
 UNDECLARED = Declaration(roles=(), recorded="by_command")
 
 
-def declare(
+def declare[Command: click.Command](
     *, role: Role | tuple[Role, ...] | None, recorded: Recorder | None, **properties: Any
 ) -> Callable[[Command], Command]:
     """Attach a `Declaration` to a command. With `role=None`, it cannot run over SSH."""

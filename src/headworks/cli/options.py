@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -19,7 +19,6 @@ from headworks.names import unit_of
 lazy from headworks.client.grant import as_platform
 lazy from headworks.names import short
 
-Function = TypeVar("Function", bound=Callable[..., Any])
 FORMS = ("table", "wide", "json", "jsonl", "yaml", "name")
 NO_UNIT = "no unit matches `--label` and `--app`; run `hw ps` to list units"
 _NEGATIVE = re.compile(r"-\.?\d[\d.eE+-]*")
@@ -74,17 +73,17 @@ def _known_platforms(_: click.Context, __: click.Parameter, incomplete: str) -> 
     return [name for name in map(name_of, known_homes()) if name.startswith(incomplete)]
 
 
-def unit_names(function: Function) -> Function:
+def unit_names[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds NAMES: any number of units or instances."""
     return click.argument("names", nargs=-1, shell_complete=known_names)(function)
 
 
-def unit_name(*, required: bool = True) -> Callable[[Function], Function]:
+def unit_name[Function: Callable[..., Any]](*, required: bool = True) -> Callable[[Function], Function]:
     """Adds NAME: one unit or instance."""
     return click.argument("name", required=required, shell_complete=known_names)
 
 
-def home_option(function: Function) -> Function:
+def home_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds `--home`, for every command that talks to a platform."""
     return click.option(
         "--home",
@@ -101,27 +100,27 @@ def _keep_node(context: click.Context, _: click.Parameter, name: str | None) -> 
         context.ensure_object(CliContext).home_given = str(home_with_node(name))
 
 
-def node_option(function: Function) -> Function:
+def node_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds `--node`, for machines with several nodes."""
     text = "Local node to use, if this machine has several (default: HEADWORKS_NODE)."
     return click.option("--node", metavar="NAME", expose_value=False, callback=_keep_node, help=text)(function)
 
 
-def which_node(function: Function) -> Function:
+def which_node[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds `--node` to the commands that query all nodes."""
     return _node_option("Only this node (default: all nodes).")(function)
 
 
-def other_node(function: Function) -> Function:
+def other_node[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds `--node` to the commands that change something."""
     return _node_option("Target node, or `every` for all nodes.")(function)
 
 
-def _node_option(text: str) -> Callable[[Function], Function]:
+def _node_option[Function: Callable[..., Any]](text: str) -> Callable[[Function], Function]:
     return click.option("--node", metavar="NAME", expose_value=False, callback=_storing_callback("node"), help=text)
 
 
-def move_option(function: Function) -> Function:
+def move_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds `--move` to the commands that apply a configuration or show its effect."""
     text = "Move the platform with this name here from another directory, or rename this directory's platform."
     return click.option("--move", is_flag=True, expose_value=False, callback=_storing_callback("move"), help=text)(
@@ -129,31 +128,31 @@ def move_option(function: Function) -> Function:
     )
 
 
-def overwrite_option(function: Function) -> Function:
+def overwrite_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds `--overwrite` to the commands that send a working copy."""
     text = "Over SSH: proceed even if this discards a change that your checkout lacks."
     callback = _storing_callback("overwrite")
     return click.option("--overwrite", is_flag=True, expose_value=False, callback=callback, help=text)(function)
 
 
-def timeout(function: Function) -> Function:
+def timeout[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds `--timeout`, for every command that waits."""
     text = "Stop waiting after this long and exit with status 124."
     return click.option("--timeout", "timeout_s", type=Seconds(min=0), metavar="SECONDS", help=text)(function)
 
 
-def output_options(function: Function) -> Function:
+def output_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds `--home`, `-o` and `--json`, for every command that queries a platform."""
     return home_option(format_options(function))
 
 
-def allow_move(function: Function) -> Function:
+def allow_move[Function: Callable[..., Any]](function: Function) -> Function:
     """Add `--allow-move`."""
     text = "Allow units with a volume or `data:` to change nodes. Their data is not copied."
     return click.option("--allow-move", is_flag=True, help=text)(function)
 
 
-def upgrade_options(function: Function) -> Function:
+def upgrade_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the options shared by `hw upgrade`, `hw rollback` and `hw self-update`."""
     for option in (
         click.option("-d", "--detach", is_flag=True, help="Return without waiting for the result."),
@@ -163,7 +162,7 @@ def upgrade_options(function: Function) -> Function:
     return timeout(output_options(function))
 
 
-def format_options(function: Function) -> Function:
+def format_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds only `-o` and `--json`, for commands that need no platform."""
     for option in (
         click.option(
@@ -223,7 +222,7 @@ def _validate_labels(_: click.Context, __: click.Parameter, labels: tuple[str, .
     return labels
 
 
-def selection_options(function: Function) -> Function:
+def selection_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Adds `--label` and `--app`."""
     function = click.option("-a", "--app", metavar="APP", help="Only units of this app.")(function)
     return click.option(

@@ -38,7 +38,7 @@ class Names(Completer):
 
     async def get_completions_async(
         self, document: Document, complete_event: CompleteEvent
-    ) -> AsyncGenerator[Completion, None]:
+    ) -> AsyncGenerator[Completion]:
         """Complete the word before the cursor."""
         known = await self._line.names()
         for text in fitting(document.text_before_cursor, known["words"], known["names"]):

@@ -19,7 +19,7 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from urllib.parse import quote
 
 lazy from msgspec import to_builtins
@@ -60,7 +60,6 @@ lazy from headworks.host.output.search import search
 __all__ = ["ANY_BYTES", "CHANGE_S", "Answer", "Client", "find_home"]
 
 Answer = dict[str, Any]
-Shape = TypeVar("Shape", bound=Mapping[str, Any])
 READ_S = 10.0  # a system process that is silent for this long counts as unavailable
 REMOTE_S = 30.0  # added for a request to one other node, which may have a slow link
 CHANGE_S = 60.0
@@ -127,7 +126,9 @@ class Client:
             raise refusal
         return response if isinstance(response, dict) else {"items": response}
 
-    def fetch(self, shape: type[Shape], method: str, target: str, body: Any = None, **options: Any) -> Shape:
+    def fetch[Shape: Mapping[str, Any]](
+        self, shape: type[Shape], method: str, target: str, body: Any = None, **options: Any
+    ) -> Shape:
         """Like `call`, with the endpoint's type from `responses.py`. The response is not validated or converted."""
         return cast(Shape, self.call(method, target, body, **options))
 

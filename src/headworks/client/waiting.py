@@ -2,18 +2,19 @@
 
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from headworks.client import OUTAGE_TIMEOUT_S, Client
 from headworks.errors import Unavailable
 lazy from headworks.client.boot import pid_of
 lazy from headworks.client.offline import HELD
 
-T = TypeVar("T")
 NOT_COMMITTED = "not_committed"  # error code when state cannot be persisted; needs disk space, not a retry
 
 
-def retry_unavailable(client: Client, call: Callable[[], T], *, away_s: float = OUTAGE_TIMEOUT_S, final: str = "") -> T:
+def retry_unavailable[T](
+    client: Client, call: Callable[[], T], *, away_s: float = OUTAGE_TIMEOUT_S, final: str = ""
+) -> T:
     """Retry `call()` while the system process is unavailable and boot is running to restart it.
 
     `final` is an additional error code that is not retried.

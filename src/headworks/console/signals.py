@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Sequence
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -16,8 +15,6 @@ from headworks.model.cluster.merged_response import Unreachable
 from headworks.model.signals.catalog import FoundSignals, SignalDetails, SignalQuery, SignalRef
 from headworks.names import EVERY
 from headworks.signals.catalog import joined_signals
-
-Shape = TypeVar("Shape")
 
 
 class _LiveSignals(FoundSignals, frozen=True):
@@ -64,7 +61,7 @@ async def _archived(charts: ChartProcess, query: SignalQuery) -> FoundSignals:
         return FoundSignals([], warning=error.message)
 
 
-def _decoded(response: tuple[int, bytes], shape: type[Shape]) -> Shape:
+def _decoded[Shape](response: tuple[int, bytes], shape: type[Shape]) -> Shape:
     status, body = response
     if status != OK:
         raise from_dict(msgspec.json.decode(body))

@@ -9,15 +9,11 @@ Used by `config/building/host_checks.py` and `operations/doctor/`.
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from queue import Empty, SimpleQueue
-from typing import TypeVar
 
 from headworks.errors import Error, Unavailable
 
-T = TypeVar("T")
-A = TypeVar("A")
 
-
-def call_with_timeout(work: Callable[[], T], timeout_s: float) -> T:
+def call_with_timeout[T](work: Callable[[], T], timeout_s: float) -> T:
     """Return the result of `work`, or raise Unavailable on timeout. A hung thread does not block process exit."""
     [result] = map_with_timeout(lambda _: (work(),), [None], timeout_s)  # in a tuple: `work` may return an exception
     if isinstance(result, Error):
@@ -25,7 +21,7 @@ def call_with_timeout(work: Callable[[], T], timeout_s: float) -> T:
     return result[0]
 
 
-def map_with_timeout(work: Callable[[A], T], items: Sequence[A], timeout_s: float) -> Iterator[T | Error]:
+def map_with_timeout[A, T](work: Callable[[A], T], items: Sequence[A], timeout_s: float) -> Iterator[T | Error]:
     """Yield the result or Error of `work` for each item, with a timeout per item.
 
     One thread processes all items. If it hangs, a new thread continues with the next item.
@@ -48,7 +44,7 @@ def map_with_timeout(work: Callable[[A], T], items: Sequence[A], timeout_s: floa
             yield result
 
 
-def _run_worker(
+def _run_worker[A, T](
     work: Callable[[A], T], items: Sequence[A], results: SimpleQueue[T | BaseException], abandoned: threading.Event
 ) -> None:
     for item in items:

@@ -112,7 +112,7 @@ class Redactor:
         return text
 
 
-def _replace(text: AnyStr, forms: list[AnyStr], mark: AnyStr) -> AnyStr:
+def _replace[AnyStr: (bytes, str)](text: AnyStr, forms: list[AnyStr], mark: AnyStr) -> AnyStr:
     """Replace every occurrence of the forms. Overlapping occurrences become one mark, so no fragment remains."""
     spans = []
     for form in chain([mark], forms):  # including the mark makes redaction idempotent

@@ -1,9 +1,7 @@
 """Formatting of counts, lists, sizes and percentages, and batching by size. Pure."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TypeVar
 
-T = TypeVar("T")
 NAMES_SHOWN_MAX = 5
 
 
@@ -25,7 +23,9 @@ def percent(fraction: float) -> str:
     return f"{min(99, round(fraction * 100)) if fraction < 1 else round(fraction * 100)} %"
 
 
-def batches(items: Iterable[T], size_of: Callable[[T], int], bytes_max: int, count_max: int = 0) -> Iterator[list[T]]:
+def batches[T](
+    items: Iterable[T], size_of: Callable[[T], int], bytes_max: int, count_max: int = 0
+) -> Iterator[list[T]]:
     """Split items into batches limited by `bytes_max` and, unless 0, `count_max`. An oversized item goes alone."""
     batch, batch_bytes = list[T](), 0
     for item in items:

@@ -6,7 +6,6 @@ Read next: `operations/offsite/`.
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -100,11 +99,10 @@ class OffsiteSummary(msgspec.Struct, frozen=True):
     node: str = ""  # in merged responses
 
 
-Record = TypeVar("Record", BackupStatus, DrillStatus, KitStatus, Keyring)
 _FILES = {BackupStatus: "backup.json", DrillStatus: "drill.json", KitStatus: "kit.json", Keyring: "keys.json"}
 
 
-def read_status(home: Path, kind: type[Record]) -> Record:
+def read_status[Record: (BackupStatus, DrillStatus, KitStatus, Keyring)](home: Path, kind: type[Record]) -> Record:
     """A missing or corrupt file counts as empty."""
     try:
         return msgspec.json.decode((home / Layout.OFFSITE / _FILES[kind]).read_bytes(), type=kind)
@@ -112,7 +110,7 @@ def read_status(home: Path, kind: type[Record]) -> Record:
         return kind()
 
 
-def write_status(home: Path, record: Record) -> None:
+def write_status[Record: (BackupStatus, DrillStatus, KitStatus, Keyring)](home: Path, record: Record) -> None:
     """Store a record durably."""
     (home / Layout.OFFSITE).mkdir(mode=0o700, exist_ok=True)
     files.replace(home / Layout.OFFSITE / _FILES[type(record)], msgspec.json.encode(record), durable=True, shared=True)

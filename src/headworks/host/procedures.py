@@ -5,7 +5,6 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -17,7 +16,6 @@ from headworks.native.locks import lock_file, open_lock
 JOURNAL = "journal.json"
 UPDATE, UPDATE_APP = "cluster-update", "headworks-update"
 LOCK_WAIT_S, LOCK_POLL_S = 1.0, 0.05  # outlasts a probe by `is_running`
-Stored = TypeVar("Stored")
 
 
 class Record(msgspec.Struct, kw_only=True):
@@ -46,7 +44,7 @@ def target_file(home: Path) -> Path:
     return journal_file(home, UPDATE).with_name("target.json")
 
 
-def read_record(path: Path, shape: type[Stored]) -> Stored | None:
+def read_record[Stored](path: Path, shape: type[Stored]) -> Stored | None:
     """Returns None if the file does not exist. Raises Corrupt."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=shape)

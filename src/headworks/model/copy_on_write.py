@@ -10,21 +10,19 @@ from collections.abc import ItemsView, Iterable, Iterator, Mapping, MutableMappi
 from heapq import heapify, heappop, heappush
 from itertools import chain
 from math import inf
-from typing import TypeVar
 
-V = TypeVar("V")
 _PAGES = 256  # a power of two
 _PLAIN_MAX = 2048  # above this size, copying a plain dict costs more than paged lookups
 
 
-def copy_of(entries: MutableMapping[str, V]) -> MutableMapping[str, V]:
+def copy_of[V](entries: MutableMapping[str, V]) -> MutableMapping[str, V]:
     """Copy a mapping. A small one stays an ordered dict, and a large one becomes a `CopyOnWriteDict`."""
     if isinstance(entries, CopyOnWriteDict):
         return entries.copy()
     return CopyOnWriteDict(entries) if len(entries) > _PLAIN_MAX else dict(entries)
 
 
-class CopyOnWriteDict(MutableMapping[str, V]):
+class CopyOnWriteDict[V](MutableMapping[str, V]):
     """An unordered dict, split into pages. Copies share each page until they write to it."""
 
     __slots__ = ("_mine", "_pages", "_size")
@@ -86,7 +84,7 @@ class CopyOnWriteDict(MutableMapping[str, V]):
         return repr(dict(self.items()))
 
 
-class _Values(ValuesView[V]):
+class _Values[V](ValuesView[V]):
     def __init__(self, entries: CopyOnWriteDict[V], pages: list[dict[str, V]]) -> None:
         super().__init__(entries)
         self._pages = pages
@@ -95,7 +93,7 @@ class _Values(ValuesView[V]):
         return chain.from_iterable(page.values() for page in self._pages)
 
 
-class _Items(ItemsView[str, V]):
+class _Items[V](ItemsView[str, V]):
     def __init__(self, entries: CopyOnWriteDict[V], pages: list[dict[str, V]]) -> None:
         super().__init__(entries)
         self._pages = pages

@@ -9,13 +9,12 @@ Used by `system/scheduling/input_watcher.py` and `system/runs/run_input.py` for 
 """
 
 import re
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from headworks.foundation.regexes import regex
 
-T = TypeVar("T")
 _TO_ESCAPE = regex("[\udc80-\udcff]|\\\\(?=x(?:5c|[89a-f][0-9a-f]))")
 _ESCAPED = regex(r"\\x(5c|[89a-f][0-9a-f])")
 _SURROGATE = regex("[\ud800-\udfff]")
@@ -39,7 +38,7 @@ def encode_json(value: Any) -> bytes:
         return msgspec.json.encode(_escape_strings(msgspec.to_builtins(value)))
 
 
-def with_valid_text(value: T) -> T:
+def with_valid_text[T](value: T) -> T:
     """Return the value, or an escaped copy if it contains lone surrogates."""
     try:
         msgspec.json.encode(value)

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -24,12 +23,11 @@ from headworks.foundation import files
 from headworks.host.procedures import Record, exclusive, read_record
 from headworks.native.terminals import hangup_ignored
 
-State = TypeVar("State", bound=Record)
 Progress = Callable[[str], object]
 REQUEST_POLL_S = 5.0
 
 
-class Procedure(Generic[State]):
+class Procedure[State: Record]:
     """Exclusive access to one journal. `record` is its content, or None if nothing is unfinished."""
 
     def __init__(self, journal: Path, shape: type[State], subject: str, show: Progress) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import suppress
 from itertools import groupby
 from operator import itemgetter
-from typing import TypeVar, cast
+from typing import cast
 
 from headworks.errors import Refused
 from headworks.records.event_order import ORDER_HEADER, RETAINED, order_ms
@@ -21,8 +21,6 @@ from headworks.streams.client.handover import handover
 from headworks.streams.client.interface import RecordBatch, StoredBatch
 from headworks.streams.log.record_batch import Columns, Headers, Record, unpack_columns
 from headworks.streams.log.record_columns import RecordColumns, picked
-
-_T = TypeVar("_T")
 
 
 class Frame(RecordColumns):
@@ -69,13 +67,13 @@ class Frame(RecordColumns):
             part._results["headers"] = self.distinct_headers
         return part
 
-    def once(self, name: Hashable, compute: Callable[[], _T]) -> _T:
+    def once[T](self, name: Hashable, compute: Callable[[], T]) -> T:
         """The result of the first call with this name."""
         if name not in self._results:
             with self._lock:
                 if name not in self._results:
                     self._results[name] = compute()
-        return cast(_T, self._results[name])
+        return cast(T, self._results[name])
 
     @property
     def distinct_headers(self) -> set[Headers]:

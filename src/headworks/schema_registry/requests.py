@@ -4,7 +4,7 @@ Read next: `registry.py`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from headworks.schema_registry.registry import Outcome, Problem, Registry, schema_fields
 from headworks.schema_registry.schema import KINDS, InvalidSchema, Schema
@@ -16,7 +16,6 @@ MISSING = {  # unsupported fields, rejected because clients would expect them to
     "config": ("alias", "compatibilityGroup", "defaultMetadata", "overrideMetadata", "defaultRuleSet",
                "overrideRuleSet"),
 }  # fmt: skip
-T = TypeVar("T")
 
 
 class Request:
@@ -90,7 +89,7 @@ class Request:
                 return {"compatibilityLevel": stored.read(lambda registry: registry.level(subject, own=own))}
         raise _unknown()
 
-    def _list_filtered(self, stored: StoredRegistry, query: Callable[[Registry, bool], list[T]]) -> list[T]:
+    def _list_filtered[T](self, stored: StoredRegistry, query: Callable[[Registry, bool], list[T]]) -> list[T]:
         """List subjects or versions. The second argument of `query` selects whether soft-deleted ones are included."""
         if not self._flag("deletedOnly"):
             return self._page(stored.read(lambda registry: query(registry, self._flag("deleted"))))
@@ -105,7 +104,7 @@ class Request:
 
         return self._page(stored.read(removed))
 
-    def _page(self, items: list[T]) -> list[T]:
+    def _page[T](self, items: list[T]) -> list[T]:
         """Apply the `offset` and `limit` parameters."""
         start, count = (self._number(name, default) for name, default in (("offset", 0), ("limit", -1)))
         return items[max(0, start) :][: count if count >= 0 else None]

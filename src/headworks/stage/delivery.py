@@ -152,7 +152,7 @@ class Delivery:
         for _ in self.life(stopping):
             pass
 
-    def life(self, stopping: threading.Event) -> Generator[Tick, None, None]:
+    def life(self, stopping: threading.Event) -> Generator[Tick]:
         """Run until `stopping` is set. An unexpected exception also sets it, so that the stage restarts.
 
         Yields after each step after which a tick could take over. Throw in the error of a turn.
@@ -168,7 +168,7 @@ class Delivery:
         finally:
             self._close()
 
-    def _run(self, stopping: threading.Event) -> Generator[Tick, None, None]:
+    def _run(self, stopping: threading.Event) -> Generator[Tick]:
         if self._arrivals is not None:
             self._arrivals.stopping = stopping
         failures, is_open = 0, False
@@ -212,7 +212,7 @@ class Delivery:
                 return
             self._deliver_input(batches)
 
-    def _take_turns(self, tick: Tick) -> Generator[Tick, None, None]:
+    def _take_turns(self, tick: Tick) -> Generator[Tick]:
         try:
             yield tick
         except Refused:  # only a transaction of its own can isolate the record

@@ -13,7 +13,6 @@ Next: `postgresql/engine.py`.
 """
 
 from collections.abc import Awaitable, Callable
-from typing import TypeAlias
 
 from headworks.errors import Refused
 from headworks.foundation import installer
@@ -24,7 +23,7 @@ lazy from headworks.store.etcd.engine import Etcd
 lazy from headworks.store.postgresql.engine import Postgresql
 lazy from headworks.store.zookeeper.engine import Zookeeper, ZookeeperOptions
 
-Address: TypeAlias = Callable[[], str]
+type Address = Callable[[], str]
 
 
 async def _postgresql(address: Address) -> Engine:

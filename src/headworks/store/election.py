@@ -154,7 +154,7 @@ def _entry_of(result: TxnResult) -> Entry | None:
     return read.entry
 
 
-async def _until_deleted(changes: AsyncGenerator[Batch, None], key: str, after_rev: int) -> None:
+async def _until_deleted(changes: AsyncGenerator[Batch], key: str, after_rev: int) -> None:
     """Wait until the key is deleted after `after_rev`, or until the history needed to tell is compacted."""
     async with aclosing(changes):
         try:

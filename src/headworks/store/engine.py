@@ -52,7 +52,7 @@ class Engine(Protocol):
 
     async def txn(self, txn: Txn, timeout_s: float) -> TxnResult: ...
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         """Stream the changes after `since`, or after this call if it is None. The first bookmark means "caught up"."""
         ...
 

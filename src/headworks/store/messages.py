@@ -8,7 +8,7 @@ Next: `link.py`, the transport, and `served.py`, the server.
 """
 
 from collections.abc import Iterator
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -42,8 +42,6 @@ REQUESTS_MAX = 64  # in flight per client; lease requests have a separate limit 
 WATCHES_MAX = 4096  # per client
 NUMBER_MAX = 1 << 62
 LIMITS = Limits("remote")  # accepted by every engine, and therefore by any remote store
-
-T = TypeVar("T")
 
 
 class Hello(Struct, frozen=True, tag="Hello", omit_defaults=True):
@@ -85,12 +83,12 @@ class Stop(Struct, frozen=True, tag="Stop"):
     stream: int
 
 
-Request: TypeAlias = (
+type Request = (
     Hello | Get | List | Transact | Watch | Grant | KeepAlive | Revoke | AskStatus | Compact | Stop
 )  # fmt: skip
 
 
-class Response(Struct, Generic[T], frozen=True, array_like=True):
+class Response[T](Struct, frozen=True, array_like=True):
     """A value, or an error in the format of `Error.to_dict`."""
 
     value: T | None = None

@@ -139,13 +139,13 @@ class Movable:
             self._check_state(history, state_listing, writes=True)
         raise Moving("cannot write: repeated conflicts with concurrent writes", hint="nothing was written; try again")
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         """Without `since`, open the inner watch immediately, so that it starts at the time of this call."""
         return self._follow(prefix, since, self._engine.watch(prefix, None) if since is None else None)
 
     async def _follow(
-        self, prefix: str, since: Token | None, opened: AsyncGenerator[Batch, None] | None
-    ) -> AsyncGenerator[Batch, None]:
+        self, prefix: str, since: Token | None, opened: AsyncGenerator[Batch] | None
+    ) -> AsyncGenerator[Batch]:
         history = await self._history()
         changes = opened or self._engine.watch(prefix, history.inner(since) if since is not None else None)
         try:

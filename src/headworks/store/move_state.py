@@ -11,7 +11,7 @@ Next: `movable.py`, which enforces these entries, and `move.py`, which changes t
 """
 
 from collections.abc import Iterable
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct
@@ -23,7 +23,6 @@ from headworks.store.validation import RESERVED
 
 STATE = f"{RESERVED}/store"
 ORIGIN, SEAL, COPY = f"{STATE}/origin", f"{STATE}/seal", f"{STATE}/copy"
-Value = TypeVar("Value")
 
 
 class StoreEndpoint(Struct, frozen=True):
@@ -143,7 +142,7 @@ def is_state(key: str) -> bool:
     return key == STATE or key.startswith(f"{STATE}/")
 
 
-def _decoded(entry: Entry, kind: type[Value]) -> Value:
+def _decoded[Value](entry: Entry, kind: type[Value]) -> Value:
     try:
         return msgspec.json.decode(entry.value, type=kind)
     except msgspec.DecodeError as error:

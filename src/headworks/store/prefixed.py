@@ -70,7 +70,7 @@ class PrefixedEngine:
         result = await self._engine.txn(inner, timeout_s)
         return TxnResult(result.ok, result.rev, tuple(map(self._result, result.results)))
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         return self._follow(self._engine.watch(self._inner_prefix(prefix), since))
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:
@@ -110,7 +110,7 @@ class PrefixedEngine:
     def _inner_op(self, op: Op) -> Op:
         return self._inner_list(op) if isinstance(op, List) else replace(op, key=self._prefix + op.key)
 
-    async def _follow(self, changes: AsyncGenerator[Batch, None]) -> AsyncGenerator[Batch, None]:
+    async def _follow(self, changes: AsyncGenerator[Batch]) -> AsyncGenerator[Batch]:
         async with aclosing(changes):
             async for batch in changes:
                 if self._closed:

@@ -22,7 +22,6 @@ import secrets
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
-from typing import TypeVar
 
 import msgspec
 
@@ -78,8 +77,6 @@ SLOW_TIMEOUT_S = 30.0  # for connecting and for each request on a slow link
 SLOW_RECONNECT_S_MAX = 10.0
 TRY_LATER = "try again later"
 
-T = TypeVar("T")
-
 
 class Remote:
     """An `Engine` that forwards requests to another node. `name` identifies the store in error messages.
@@ -120,7 +117,7 @@ class Remote:
     async def txn(self, txn: Txn, timeout_s: float) -> TxnResult:
         return await self._request(Transact(txn, timeout_s), DONE, timeout_s, timeout_s)
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         """Without `since`, the watch may include recent changes that the server had not yet reported. A watch opened
         before the first connection starts at that connection. On a slow link, where the last known revision may be days
         old, it starts at the store's current revision.
@@ -148,10 +145,10 @@ class Remote:
 
     # Requests.
 
-    async def _read(self, request: Request, decoder: msgspec.msgpack.Decoder[Response[T]]) -> T:
+    async def _read[T](self, request: Request, decoder: msgspec.msgpack.Decoder[Response[T]]) -> T:
         return await self._request(request, decoder, READ_S_MAX, self.limits.timeout_s)
 
-    async def _request(
+    async def _request[T](
         self, request: Request, decoder: msgspec.msgpack.Decoder[Response[T]], timeout_s: float, connect_s: float
     ) -> T:
         """Send a request and return its result within `timeout_s`. Each wait for a connection is limited to
@@ -181,7 +178,7 @@ class Remote:
         self._observe_revision(getattr(response.value, "rev", 0))
         return response.value  # type: ignore[return-value]  # None only for `Compact`
 
-    async def _await_response(
+    async def _await_response[T](
         self, call: Call, decoder: msgspec.msgpack.Decoder[Response[T]], deadline: float, connect_s: float
     ) -> Response[T]:
         """Retry the request across reconnections, but never resend a write."""
@@ -217,7 +214,7 @@ class Remote:
 
     # Watches.
 
-    async def _follow(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    async def _follow(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         if self._watching >= WATCHES_MAX:
             raise TooLarge(
                 f"cannot open another watch on {self._name}", hint=f"the limit is {WATCHES_MAX} watches at a time"

@@ -9,7 +9,6 @@ Next: `remote.py`, which handles reconnection.
 import asyncio
 import itertools
 from collections.abc import AsyncGenerator, Callable
-from typing import TypeVar
 
 import msgspec
 
@@ -36,8 +35,6 @@ SLOW_PACE = Pace(pulse_s=14.0, silence_s=60.0, unfinished_bytes_max=PACE.unfinis
 STALLS_MAX = 3  # consecutive checks that a watch may lag behind the store before it is reopened
 WRITES = (Transact, Grant, Revoke, Compact)
 ABOUT_LEASES = (Grant, KeepAlive, Revoke)  # never queued behind other requests
-
-T = TypeVar("T")
 
 
 class Call:
@@ -102,7 +99,7 @@ class RemoteConnection:
             watch.end()
         self._watches.clear()
 
-    async def ask(self, call: Call, decoder: msgspec.msgpack.Decoder[Response[T]]) -> Response[T]:
+    async def ask[T](self, call: Call, decoder: msgspec.msgpack.Decoder[Response[T]]) -> Response[T]:
         """Send a request and return the response. Raises `Ended` if the connection ends first."""
         while self._in_doubt and not isinstance(call.request, ABOUT_LEASES):
             await asyncio.wait(self._in_doubt)
@@ -121,7 +118,7 @@ class RemoteConnection:
             raise Ended(self._close_reason)
         return _decoded(body, decoder)
 
-    async def follow(self, prefix: str, since: Token) -> AsyncGenerator[Batch, None]:
+    async def follow(self, prefix: str, since: Token) -> AsyncGenerator[Batch]:
         """Yield batches until the connection ends or the queue overflows. The caller resumes from the last batch."""
         stream, watch = next(self._streams), _Watch(prefix, since.rev)
         self._watches[stream] = watch
@@ -185,7 +182,7 @@ class RemoteConnection:
                     self._stop(stream)
 
 
-def _decoded(body: bytes, decoder: msgspec.msgpack.Decoder[Response[T]]) -> Response[T]:
+def _decoded[T](body: bytes, decoder: msgspec.msgpack.Decoder[Response[T]]) -> Response[T]:
     try:
         return decoder.decode(body)
     except msgspec.MsgspecError as error:

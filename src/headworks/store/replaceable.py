@@ -15,7 +15,6 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
-from typing import TypeVar
 
 from headworks.errors import Error, Unavailable
 from headworks.store.engine import Engine
@@ -38,7 +37,6 @@ from headworks.store.types import (
 
 RETRY_DELAY_S = 0.1
 NONE = Limits("none")
-T = TypeVar("T")
 
 
 class Replaceable:
@@ -96,7 +94,7 @@ class Replaceable:
         self._closed = True
         self._set(None, NotSent("cannot use the cluster store: it is closed"))
 
-    async def _execute(self, request: Callable[[Engine, float], Awaitable[T]], timeout_s: float | None = None) -> T:
+    async def _execute[T](self, request: Callable[[Engine, float], Awaitable[T]], timeout_s: float | None = None) -> T:
         """Run a request on the current engine. Retries during a move, when the request cannot have taken effect."""
         ends_at = time.monotonic() + (self.limits.timeout_s if timeout_s is None else timeout_s)
         while True:
@@ -131,13 +129,13 @@ class Replaceable:
                 raise Unavailable("cannot use the cluster store: no response yet") from None
         return self._engine
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         opened = self._engine.watch(prefix, since) if self._engine is not None else None
         return self._follow(prefix, since, opened, self._changed)
 
     async def _follow(
-        self, prefix: str, since: Token | None, opened: AsyncGenerator[Batch, None] | None, changed: asyncio.Event
-    ) -> AsyncGenerator[Batch, None]:
+        self, prefix: str, since: Token | None, opened: AsyncGenerator[Batch] | None, changed: asyncio.Event
+    ) -> AsyncGenerator[Batch]:
         if opened is None:
             engine = await self._wait_for_engine(time.monotonic() + self.limits.timeout_s)
             changed, opened = self._changed, engine.watch(prefix, since)
@@ -155,7 +153,7 @@ class Replaceable:
             raise Moved("cannot resume the watch: the cluster store has moved", hint="reload the state")
 
 
-async def _next(changes: AsyncGenerator[Batch, None], replaced: asyncio.Task[bool]) -> Batch | None:
+async def _next(changes: AsyncGenerator[Batch], replaced: asyncio.Task[bool]) -> Batch | None:
     """The next batch, or None if the watch has ended or the engine was replaced."""
     pending = asyncio.ensure_future(anext(changes, None))
     try:

@@ -103,7 +103,7 @@ class Store:
         """Delete a key, and return whether it existed."""
         return bool((await self.txn((), (Delete(key),))).results[0])
 
-    def watch(self, prefix: str, *, since: Token | str | None = None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, *, since: Token | str | None = None) -> AsyncGenerator[Batch]:
         """Stream each change below `prefix` after `since` (default: now), in order and once, one `Batch` per revision.
 
         A batch without events is a bookmark: everything up to its token has been delivered. To resume later, save

@@ -6,8 +6,6 @@ is shared by all its changes. In comparisons, a missing key has `create_rev` and
 Next: `validation.py` for valid keys and transactions, `engine.py` for the guarantees.
 """
 
-from typing import TypeAlias
-
 from msgspec import Struct
 
 from headworks.errors import Refused
@@ -92,7 +90,7 @@ class LeaseIs(Struct, frozen=True, tag=True):
     lease: int
 
 
-Compare: TypeAlias = NotExists | CreateRev | LeaseIs
+type Compare = NotExists | CreateRev | LeaseIs
 
 
 def holds(compare: Compare, entry: Entry | None) -> bool:
@@ -133,7 +131,7 @@ class List(Struct, frozen=True, tag=True):
     after: str | None = None
 
 
-Op: TypeAlias = Put | Delete | Get | List
+type Op = Put | Delete | Get | List
 
 
 class Txn(Struct, frozen=True):
@@ -166,7 +164,7 @@ class ListResult(Struct, frozen=True, tag=True):
     more: bool = False
 
 
-Result: TypeAlias = GetResult | ListResult | int
+type Result = GetResult | ListResult | int
 
 
 class TxnResult(Struct, frozen=True):

@@ -78,7 +78,7 @@ class Feed:
                 for prefix, events in self._by_prefix(batch.events).items():
                     self._offer(prefix, Batch(batch.token, tuple(events)), size_of(events))
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         """Implements `Engine.watch`."""
         return self._follow(Watcher(prefix), since or self.place)
 
@@ -144,7 +144,7 @@ class Feed:
                 if not watcher.offer(bookmark, 0):  # its queue is full
                     self._schedule_bookmark()
 
-    async def _follow(self, watcher: Watcher, since: Token) -> AsyncGenerator[Batch, None]:
+    async def _follow(self, watcher: Watcher, since: Token) -> AsyncGenerator[Batch]:
         position = since.rev
         try:
             while not self._closed:

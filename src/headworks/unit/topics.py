@@ -36,13 +36,12 @@ import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, partial, wraps
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 import msgspec
 
 from headworks.errors import Error, Refused, Unavailable
 from headworks.foundation.durations import backoff_s
-from headworks.foundation.lazy import lazy_property
 from headworks.model.records.wire_format import without_schema_id
 from headworks.model.specs import TopicSpec
 from headworks.native.forks import after_fork
@@ -81,7 +80,6 @@ REGISTER_S = 5.0  # a reader starts without the system process after this time
 DECLARED = "/v1/self/topics"
 log = logging.getLogger("headworks")  # writes to stderr unless the program configures logging
 Value = bytes | str | int | float | bool | None | Mapping[str, Any] | list[Any]
-Method = TypeVar("Method", bound=Callable[..., Any])
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 DeadLetterWriter = Callable[[str, Record], None]
 
@@ -196,7 +194,7 @@ class Topics:
             self.__dict__.pop(name, None)
         self._records = ReadRecords()
 
-    @lazy_property
+    @cached_property
     def _cluster(self) -> KafkaClient:
         if not self._address:
             raise Unavailable("cannot reach a broker: HEADWORKS_BOOTSTRAP is not set", hint="run the program as a unit")
@@ -214,11 +212,11 @@ class Topics:
             cluster.persist(lambda: cluster.topics([]))
         return cluster
 
-    @lazy_property
+    @cached_property
     def _writer(self) -> RecordProducer:
         return self._cluster.producer()
 
-    @lazy_property
+    @cached_property
     def _dead(self) -> DeadLetterTopics:
         return DeadLetterTopics(self._cluster)
 
@@ -486,7 +484,7 @@ class _SharedProducer(Topics):
             super().write_all(topic, batch, headers)
 
 
-def _per_thread(method: Method) -> Method:
+def _per_thread[Method: Callable[..., Any]](method: Method) -> Method:
     """The same method on an instance that belongs to the calling thread."""
 
     @wraps(method)

@@ -27,7 +27,7 @@ async def hold(store: Store, ttl_s: float, *ops: Put) -> tuple[int, float]:
         return granted.lease, asked_at
 
 
-async def until_gone(changes: AsyncGenerator[Batch, None], key: str) -> tuple[float, Batch]:
+async def until_gone(changes: AsyncGenerator[Batch], key: str) -> tuple[float, Batch]:
     """Return the time at which the deletion was observed, and all keys deleted with it."""
     async with asyncio.timeout(60), aclosing(changes):
         async for batch in changes:

@@ -59,7 +59,7 @@ class Mortal:
 
         return call
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         return self._engine.watch(prefix, since)
 
 

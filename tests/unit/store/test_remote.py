@@ -190,7 +190,7 @@ class Forgetful(PrefixedEngine):
 
     watches = 0
 
-    async def _follow(self, changes: AsyncGenerator[Batch, None]) -> AsyncGenerator[Batch, None]:
+    async def _follow(self, changes: AsyncGenerator[Batch]) -> AsyncGenerator[Batch]:
         self.watches += 1
         first = self.watches == 1
         async with aclosing(super()._follow(changes)) as batches:

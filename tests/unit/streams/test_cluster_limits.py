@@ -1,7 +1,7 @@
 """Declared topics in managed clusters, which restrict settings that Headworks chooses."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from headworks.errors import Conflict, NotFound, Refused, Unavailable
 from headworks.model.specs import TopicSpec
@@ -9,7 +9,6 @@ from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.topics import declare, renew
 from headworks.streams.protocol.topics import Metadata
 
-T = TypeVar("T")
 BYTES_MIN = 50 * 1024 * 1024
 
 
@@ -21,7 +20,7 @@ class Managed:
     def __init__(self) -> None:
         self.settings: dict[str, dict[str, str]] = {}
 
-    def persist(self, work: Callable[[], T]) -> T:
+    def persist[T](self, work: Callable[[], T]) -> T:
         return work()
 
     def topics(self, _: object = None) -> dict[str, Metadata.Response.Topic]:
@@ -65,7 +64,7 @@ class SlowToDelete(Managed):
 
     deleting = 0
 
-    def persist(self, work: Callable[[], T]) -> T:
+    def persist[T](self, work: Callable[[], T]) -> T:
         while True:
             try:
                 return work()

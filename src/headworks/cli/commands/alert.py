@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import click
@@ -53,13 +53,12 @@ lazy from headworks.operations.alarms.options import parse_server, read_headers,
 lazy from headworks.operations.alarms.task_input import build_alert, read_records, sample_alert
 lazy from headworks.operations.times import ahead, instant, seconds_of
 
-Function = TypeVar("Function", bound=Callable[..., Any])
 HISTORY_LIMIT = 50
 TIMEOUT_S = 60.0
 TEST_TIMEOUT_S = 90.0  # longer than the deadline of a delivery attempt
 
 
-def _delivery_options(function: Function) -> Function:
+def _delivery_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the options shared by `mail` and `webhook`."""
     for option in (
         click.option(

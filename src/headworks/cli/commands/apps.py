@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import click
 
@@ -49,7 +49,6 @@ lazy from headworks.operations.self_update.environment import UpdateOptions
 lazy from headworks.operations.self_update.upgrade import roll_back
 lazy from headworks.plugins import installed
 
-Function = TypeVar("Function", bound=Callable[..., Any])
 APP_OR_VERSION = "[APP|VERSION|WHEEL]"
 DIGEST_DIGITS = 10  # in tables; the length of a release name derived from the digest
 STATE_COLOURS = {"current": "green", "rolled back": "red", "upgrading": "yellow", "going back": "yellow"}
@@ -78,7 +77,9 @@ def _validate_app(_context: click.Context, parameter: click.Parameter, app: str 
     return app
 
 
-def app_name(*, required: bool = True, metavar: str | None = None) -> Callable[[Function], Function]:
+def app_name[Function: Callable[..., Any]](
+    *, required: bool = True, metavar: str | None = None
+) -> Callable[[Function], Function]:
     """Add the APP argument."""
     return click.argument("app", required=required, metavar=metavar, callback=_validate_app, shell_complete=_known_apps)
 

@@ -9,7 +9,7 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import click
@@ -44,7 +44,6 @@ lazy from headworks.nodes.setup_files import files_to_send, own_setup
 lazy from headworks.operations.machine.cloud_init import invite_with_user_data
 lazy from headworks.operations.machine.new_machine import NewMachine
 
-Function = TypeVar("Function", bound=Callable[..., Any])
 JOIN_TIMEOUT_S = 120.0
 TOKEN_CHARS_MAX = 10_000
 DRAIN_POLL_S = 0.3
@@ -63,7 +62,7 @@ def _labels(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> d
     return labels
 
 
-def settings(function: Function) -> Function:
+def settings[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the options that configure a new node."""
     for option in (
         click.option(

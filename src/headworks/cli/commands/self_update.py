@@ -1,12 +1,13 @@
 """`hw self-update`: switch a platform to another version of Headworks. See `operations/self_update/`."""
 
+from collections.abc import Callable
 from typing import Any
 
 import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
-from headworks.cli.options import Function, Seconds, other_node, upgrade_options
+from headworks.cli.options import Seconds, other_node, upgrade_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.errors import Refused
@@ -23,7 +24,7 @@ lazy from headworks.operations.self_update.installed import (
 lazy from headworks.operations.self_update.upgrade import plan_lines, upgrade
 
 
-def version_options(function: Function) -> Function:
+def version_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add `--healthy-for` and `--installed`, which `hw upgrade` also accepts."""
     function = click.option(
         "--installed",

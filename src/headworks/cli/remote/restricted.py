@@ -6,13 +6,12 @@ output that is no response.
 
 import io
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 from headworks.cli.context import CliContext, View
 from headworks.cli.remote.protocol import write_fully
-from headworks.client import Shape
 from headworks.client.store_file import stored_units
 from headworks.config.known_secrets import KnownSecrets, load_redactor
 from headworks.errors import Unavailable
@@ -39,7 +38,9 @@ class RestrictedContext(CliContext):
             for fd in (1, 2)
         )
 
-    def show(self, response: Shape, view: View[Shape], names: Callable[[Shape], Iterable[str]] | None = None) -> None:
+    def show[Shape: Mapping[str, Any]](
+        self, response: Shape, view: View[Shape], names: Callable[[Shape], Iterable[str]] | None = None
+    ) -> None:
         """A stale response comes from the boot process, which reports all apps."""
         if self._app and "stale" in response:
             raise Unavailable("cannot reach the platform: the system process is unavailable", hint="try again")

@@ -3,9 +3,6 @@
 import os
 from collections import deque
 from contextlib import suppress
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
 class Waker:
@@ -34,7 +31,7 @@ class Waker:
             os.read(self._read_fd, 65536)
 
 
-class Inbox(Waker, Generic[T]):
+class Inbox[T](Waker):
     """A queue that wakes its reader."""
 
     def __init__(self) -> None:

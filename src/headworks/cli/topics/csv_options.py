@@ -1,11 +1,10 @@
 """The options of the commands that read a CSV file. They are the fields of `CsvOptions`."""
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 _OPTIONS = (
     click.option("--key-column", metavar="COLUMN", help="CSV: use this column as the record key."),
     click.option("--encoding", metavar="NAME", help="CSV: character encoding (default: detected)."),
@@ -36,7 +35,7 @@ _OPTIONS = (
 )
 
 
-def csv_options(command: Command) -> Command:
+def csv_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options to a command."""
     for option in reversed(_OPTIONS):
         option(command)

@@ -11,7 +11,6 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from operator import and_, or_
-from typing import TypeVar
 
 from headworks.config.building.declared import Declared, NamedCalendars
 from headworks.config.reading.regular_files import decode_text, read_regular_file
@@ -30,7 +29,6 @@ lazy from headworks.config.schema.triggers import Calendar as CalendarSection
 
 FILE_BYTES_MAX = 1024 * 1024
 _LINE = re.compile(r"cannot read line (\d+) of the \w+: (.*?)(?:; (.*))?", re.DOTALL)
-T = TypeVar("T")
 Path = tuple[str | int, ...]
 
 
@@ -133,7 +131,7 @@ def _is_weekday(name: str) -> bool:
     return True
 
 
-def _read_all(declared: Declared, path: Path, words: Sequence[str], read: Callable[[str], T]) -> Iterator[T]:
+def _read_all[T](declared: Declared, path: Path, words: Sequence[str], read: Callable[[str], T]) -> Iterator[T]:
     """Parse each word, reporting and skipping the invalid ones."""
     for index, word in enumerate(words):
         try:
@@ -152,7 +150,7 @@ def refuse_text(declared: Declared, path: Path, error: ValueError, file: str = "
     declared.refuse(path, message, hint)
 
 
-def _file(declared: Declared, path: Path, name: str, read: Callable[[str], T]) -> T | None:
+def _file[T](declared: Declared, path: Path, name: str, read: Callable[[str], T]) -> T | None:
     """Parse a file. It is read at load time, so changing it changes the configuration."""
     full_path = os.path.join(declared.folder(*path), name)
     try:

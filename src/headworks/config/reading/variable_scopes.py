@@ -6,7 +6,6 @@ Called by `loading.py`. The kinds of variables are in `config/reading/variables.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import TypeVar
 
 from msgspec import Struct
 
@@ -14,11 +13,8 @@ from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.variables import EARLY, LATE
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode
 
-K = TypeVar("K")
-V = TypeVar("V")
 
-
-class Overlay(Mapping[K, V]):
+class Overlay[K, V](Mapping[K, V]):
     """A view of `upper` over `lower`, in which the `hidden` keys of `lower` are omitted."""
 
     def __init__(self, upper: Mapping[K, V], lower: Mapping[K, V], hidden: frozenset[K] = frozenset()) -> None:

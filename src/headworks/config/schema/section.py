@@ -4,14 +4,13 @@ Read next: `platform.py` and `triggers.py`, which define the models.
 """
 
 from collections.abc import Callable
-from typing import Annotated, Any, Self, TypeVar
+from typing import Annotated, Any, Self
 
 import msgspec
 from pydantic import BaseModel, BeforeValidator, ConfigDict, GetCoreSchemaHandler, PlainValidator, model_validator
 
 from headworks.config.reading.yaml_nodes import TypedText
 
-Spec = TypeVar("Spec", bound=msgspec.Struct)
 NESTED = "section"  # in the metadata of a core schema: the section that validates the field
 
 
@@ -41,7 +40,7 @@ class Section(BaseModel):
         """Share the frozen instance. pydantic would otherwise copy a default for each unit that uses it."""
         return self
 
-    def to_spec(self, spec: type[Spec], /, **built: Any) -> Spec:
+    def to_spec[Spec: msgspec.Struct](self, spec: type[Spec], /, **built: Any) -> Spec:
         """Build a `model/` struct from `built` and the keys of the same name. `backoff` fills the field `backoff_s`."""
         keys = {field: field.removesuffix("_s") for field in spec.__struct_fields__ if field not in built}
         same = {field: getattr(self, key) for field, key in keys.items() if key in type(self).model_fields}

@@ -8,7 +8,7 @@ Read next: `config/building/build.py`, which consumes the models.
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from pydantic import ValidationError
@@ -32,8 +32,6 @@ from headworks.config.schema.other_tools import as_map, translate_choice, transl
 from headworks.config.schema.section import Section
 from headworks.config.schema.upgrade import Upgrade
 from headworks.config.schema.yaml_snippets import as_text
-
-Model = TypeVar("Model", bound=Section)
 
 _EXPECTED_TYPES = {
     "string_type": "a string", "int_type": "an integer", "bool_type": "`true` or `false`", "float_type": "a number",
@@ -91,7 +89,9 @@ class ValidationContext(Struct, frozen=True):
     report: Report
 
 
-def validate_section(model: type[Model], node: MappingNode, context: ValidationContext) -> tuple[Model, set[str]]:
+def validate_section[Model: Section](
+    model: type[Model], node: MappingNode, context: ValidationContext
+) -> tuple[Model, set[str]]:
     """Return the model built from the valid keys, and the top-level keys that had errors, which go to the report."""
     data = plain(node)
     dropped: set[str] = set()

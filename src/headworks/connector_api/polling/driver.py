@@ -3,15 +3,15 @@
 A driver owns addresses, the grouping of requests, and decoding. The poller owns everything else.
 """
 
+import builtins
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 from headworks.errors import Unavailable
 
-AddressT = TypeVar("AddressT")
 Value = bool | int | float | Decimal | str
 
 
@@ -52,11 +52,11 @@ class DriverOption:
 
 
 @dataclass(frozen=True)
-class Point(Generic[AddressT]):
+class Point[AddressT]:
     """The location and the raw type of a value. Previews show `str(address)`."""
 
     address: AddressT
-    type: type[bool | int | float | str] = float
+    type: builtins.type[bool | int | float | str] = float
     magnitude: int = 0  # bounds the absolute value of an integer; needed only if it can exceed an int64 once scaled
 
 
@@ -72,7 +72,7 @@ class Device:
     timeout_s: float  # longer than configured while a gateway may be busy with another device
 
 
-class Session(Protocol[AddressT]):
+class Session[AddressT](Protocol):
     """The connection to one line. The poller makes one call at a time."""
 
     async def read(self, device: Device, points: Mapping[str, Point[AddressT]]) -> Mapping[str, Result]:
@@ -85,7 +85,7 @@ class Session(Protocol[AddressT]):
         """Release the connection, which may be broken."""
 
 
-class Driver(ABC, Generic[AddressT]):
+class Driver[AddressT](ABC):
     """A polled protocol. Each stage creates one instance, without arguments."""
 
     default_port: ClassVar[int] = 0

@@ -11,7 +11,6 @@ Called by `leases.py`; `system/cluster/leases/unit_leases.py` writes and reads t
 """
 
 from collections.abc import Iterator
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -23,7 +22,6 @@ from headworks.model.events import RunEnded
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Exit, Instance, Now, Run, Start, State, TriggerState
 
-Value = TypeVar("Value", Instance, Run, Start)
 STEADY = {  # fields with monotonic times, which are specific to each node
     "Instance": ("since_at", "again_at"),
     "Run": ("intended_at", "started_at", "ready_at", "more_until", "stop_at", "ended_at"),
@@ -95,7 +93,7 @@ def _continue_instance(
         yield RunEnded(run.id, Exit(known=False, detail=f"node {record.node} failed"))
 
 
-def _to_local_clock(value: Value, by_s: float) -> Value:
+def _to_local_clock[Value: (Instance, Run, Start)](value: Value, by_s: float) -> Value:
     """Convert a value's times to this node's monotonic clock."""
     instants = {name: at + by_s for name in STEADY[type(value).__name__] if (at := getattr(value, name))}
     return replace(value, **instants)

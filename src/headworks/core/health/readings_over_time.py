@@ -1,7 +1,6 @@
 """Compares the newest reading with older ones, to derive rates and sustained conditions. Pure."""
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from msgspec import Struct
 
@@ -9,7 +8,6 @@ from headworks.model.health.machine_readings import Machine
 from headworks.model.health.tree import HealthPart, HealthState
 from headworks.model.specs import HealthSettings
 
-T = TypeVar("T")
 RECENT_S = 2.0  # minimum window for a current rate
 LINGER_S = 60.0  # how long a burst counts
 KEPT = 60  # readings per look-back window

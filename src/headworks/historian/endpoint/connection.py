@@ -5,7 +5,6 @@ import struct
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import TypeVar
 
 from headworks.errors import Error, Refused
 from headworks.historian.endpoint import protocol, values
@@ -19,7 +18,6 @@ PREPARED_BYTES_MAX = 4 << 20
 SEND_BYTES = 64 << 10
 STALLED_S = 60.0  # a client that reads nothing for this long is disconnected
 ABANDONED_CHECK_S = 1.0
-Named = TypeVar("Named")
 
 
 class ClientReader(asyncio.StreamReader):
@@ -296,7 +294,7 @@ def _has_rows(statement: Statement) -> bool:
     return not statement.is_command and statement.verb != "copy"
 
 
-def _named(objects: dict[str, Named], name: str, sqlstate: str) -> Named:
+def _named[Named](objects: dict[str, Named], name: str, sqlstate: str) -> Named:
     if name not in objects:
         raise Refused(f"cannot find the prepared statement or portal {name!r}", sqlstate=sqlstate)
     return objects[name]

@@ -156,7 +156,7 @@ class _Attempt:
         times_ms = yield from self._joint_times([item.values for item in columns if isinstance(item.values, Changes)])
         return SignalTable(times_ms, columns, self._warnings)
 
-    def _check_existence(self, topic: str, signals: list[Signal]) -> Generator[None, None, None]:
+    def _check_existence(self, topic: str, signals: list[Signal]) -> Generator[None]:
         """The whole history is opened only if the month before the period's end does not settle it."""
         stop_ms = self._export.period.stop
         for period in (range(max(0, stop_ms - EXISTENCE_MS), stop_ms), range(NEVER_MS)):

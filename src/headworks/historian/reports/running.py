@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Generator
 from contextlib import closing
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import duckdb
 import pyarrow as pa
@@ -42,8 +42,7 @@ ATTEMPTS_MAX = 5
 TIME_S_MAX = 1200
 _LONGEST_PERIOD_MS = 367 * DAY_MS
 _DOUBTS = ("replayed", "recreated")  # gaps of these causes have no known start, and may lack nothing
-T = TypeVar("T")
-Steps = Generator[str, None, T]
+type Steps[T] = Generator[str, None, T]
 
 
 class ComputedReport(NamedTuple):
@@ -55,7 +54,7 @@ class ComputedReport(NamedTuple):
     result: Result
 
 
-def finished(steps: Steps[T], progress: Callable[[str], object] = lambda _: None) -> T:
+def finished[T](steps: Steps[T], progress: Callable[[str], object] = lambda _: None) -> T:
     """Run all steps, and return their result."""
     while True:
         try:

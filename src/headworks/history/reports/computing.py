@@ -3,7 +3,7 @@
 from collections.abc import Generator, Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,8 +18,7 @@ from headworks.history.reports.table import Table, table_of, warnings_of
 from headworks.history.reports.tallies import History, Tally, tally
 from headworks.model.history.reports import TOTAL, Lag, ReportSpec, compared_names
 
-T = TypeVar("T")
-_Steps = Generator[str, None, T]
+type _Steps[T] = Generator[str, None, T]
 
 
 class Result(NamedTuple):

@@ -10,7 +10,7 @@ until then.
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Generic, Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.reports.pace import PACE_DAYS, RecentPace
@@ -24,10 +24,9 @@ VALUE_FACTOR = 10  # without any pace, a leap is this many times the counter's v
 EXCURSIONS_MAX = 32  # that can still be cancelled
 ROUNDING = 1e-9  # a bound on the relative error of a difference
 Guess = Literal["", "reset", "jump", "glitch"]
-Owner = TypeVar("Owner")
 
 
-class Step(NamedTuple, Generic[Owner]):
+class Step[Owner](NamedTuple):
     """The increase between two readings. `owner` came with the later one.
 
     A glitch began with the reading at `ignored_ms`.
@@ -53,7 +52,7 @@ _Following = Reading | Rise | None
 
 
 @dataclass
-class _Excursion(Generic[Owner]):
+class _Excursion[Owner]:
     """The counter left its level `before` by `size`, with its reading at `since_ms`.
 
     `largest_step` is set if that was a declared reset or rollover. After a gradual recovery, the excursion `is_final`.
@@ -68,7 +67,7 @@ class _Excursion(Generic[Owner]):
     steps: list[Step[Owner]] = field(default_factory=list)
 
 
-class Counter(Generic[Owner]):
+class Counter[Owner]:
     """Passes each step to `book` once it is final. Deciding on a reading takes the next one.
 
     `hold_ms_at` returns the lifetime of a reading. The steps before `judged_from_ms` only establish the pace.

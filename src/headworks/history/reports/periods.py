@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from copy import copy
 from datetime import date, datetime, time, timedelta, tzinfo
 from itertools import pairwise
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from headworks.errors import Refused
 from headworks.history.reports.resolution import Resolution
@@ -15,7 +15,6 @@ MINUTE_MS = 60_000
 PERIODS_MAX = 200_000
 IDLE_DAYS_MAX = 400  # since the last shift
 _DAYS_MAX = {"week": 7, "month": 31, "year": 366}  # in one period
-T = TypeVar("T")
 
 
 class Calendar(NamedTuple):
@@ -217,7 +216,7 @@ class Grid:
         return self.edges[bisect_right(self.edges, span.start) : bisect_left(self.edges, span.stop)]
 
 
-def _values_at(by_start: Mapping[int, T] | None, times_ms: Sequence[int], default: T) -> list[T]:
+def _values_at[T](by_start: Mapping[int, T] | None, times_ms: Sequence[int], default: T) -> list[T]:
     if not by_start:
         return [default] * len(times_ms)
     starts = sorted(by_start)

@@ -8,7 +8,7 @@ from decimal import Decimal
 from enum import IntEnum
 from itertools import chain, pairwise
 from math import isfinite, nan
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from headworks.history.files.file_names import DAY_MS
 from headworks.model.signals.device_values import number_or_text
@@ -17,8 +17,7 @@ from headworks.model.signals.validity import is_outage_marker
 CACHE_BYTES_MAX, ENTRY_BYTES = 64 << 20, 500
 FOREIGN = object()  # in place of the value in a bad record that lacks the field
 _BOOLEANS = {"true": True, "false": False}  # as a column of another type stores them
-T = TypeVar("T")
-Steps = Generator[None, None, T]  # yields wherever its caller may pause
+type Steps[T] = Generator[None, None, T]  # yields wherever its caller may pause
 
 
 class Signal(NamedTuple):

@@ -7,7 +7,6 @@ import re
 import socket
 import subprocess
 from collections.abc import Callable
-from typing import TypeVar
 
 import headworks
 from headworks.model.cluster.inventory import Capability, Inventory, InventoryDisk, InventoryInterface
@@ -17,7 +16,6 @@ from headworks.native.machine import cpu_count, memory_bytes
 if not IS_LINUX:
     from headworks.host.machine import portable
 
-T = TypeVar("T")
 TIMEOUT_S = 8
 DEVICES_MAX = 500
 
@@ -26,7 +24,7 @@ def read_inventory(node: str, capabilities: dict[str, Capability]) -> Inventory:
     """Describe this machine. Outside a cluster, `node` is empty and the hostname stands in for it."""
     uname, warnings = platform.uname(), list[str]()
 
-    def collect(subject: str, read: Callable[[], list[T]]) -> list[T]:
+    def collect[T](subject: str, read: Callable[[], list[T]]) -> list[T]:
         try:
             items = read()
         except (OSError, subprocess.SubprocessError, ValueError, KeyError) as error:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from headworks.foundation.procfs import Mount, mount_of, mounts
 from headworks.model.health.machine_readings import FileSystem
@@ -20,7 +20,6 @@ from headworks.native.files import FileSystemStatus, file_system_status
 if not IS_LINUX:
     from headworks.host.machine import portable
 
-T = TypeVar("T")
 QUERY_TIMEOUT_S = 1.0  # shared by all concurrent queries
 FILE_SYSTEMS_MAX = 100  # those of the home come first
 LOCAL = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "tmpfs", "overlay", "squashfs", "vfat"})
@@ -36,7 +35,7 @@ class DiskCounters(NamedTuple):
     written_bytes: int = 0
 
 
-class Question(Generic[T]):
+class Question[T]:
     """Runs a call that may hang in a thread, or synchronously if `at_once`."""
 
     def __init__(self, query: Callable[[], T], *, at_once: bool = False) -> None:

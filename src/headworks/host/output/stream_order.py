@@ -15,12 +15,11 @@ from contextlib import suppress
 from math import inf
 from operator import itemgetter
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from headworks.host.output.sparse_files import data_from, punch
 from headworks.native.files import open_descriptor, read_at
 
-T = TypeVar("T")
 SUFFIX = ".order"
 RECORD = struct.Struct("dQQ")
 READ_BYTES = 4096 * RECORD.size
@@ -91,7 +90,7 @@ def arrange(windows: tuple[Window, Window], changes: Iterable[Change], lines_max
     return Arranged(lines, taken)
 
 
-def in_write_order(lines: list[tuple[int, int, T]], stdout: Path) -> list[T]:
+def in_write_order[T](lines: list[tuple[int, int, T]], stdout: Path) -> list[T]:
     """Sort a run's lines, given as (stream, end position, line), into the order in which they were written."""
     changes: list[Change] = []
     order, at = Order(stdout), Change(0.0, 0, 0)

@@ -14,10 +14,8 @@ Used by readers (`records/conversion.py`), and by the broker, which accepts what
 
 import re
 from collections.abc import Mapping
-from typing import TypeVar
 
 VERSION = re.compile(r"(\d{1,6})\.(\d{1,6})", re.ASCII)
-Converter = TypeVar("Converter")
 
 
 def parse_version(version: str) -> tuple[int, int] | None:
@@ -26,7 +24,7 @@ def parse_version(version: str) -> tuple[int, int] | None:
     return (int(match[1]), int(match[2])) if match else None
 
 
-def converters_for(version: str, converters: Mapping[str, Converter]) -> list[Converter]:
+def converters_for[Converter](version: str, converters: Mapping[str, Converter]) -> list[Converter]:
     """The converters to apply to a record of this version, in order. `converters` is keyed by version."""
     version_key = parse_version(version)
     if version_key is None:

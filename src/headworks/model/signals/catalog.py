@@ -3,7 +3,7 @@
 Read next: `signals/catalog.py`.
 """
 
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta, Struct
@@ -83,10 +83,7 @@ class FoundSignals(Struct, frozen=True):
     warning: str = ""
 
 
-Ref = TypeVar("Ref", DeviceRef, SignalRef)
-
-
-def parse_refs(text: str, shape: type[Ref], parameter: str) -> tuple[Ref, ...]:
+def parse_refs[Ref: (DeviceRef, SignalRef)](text: str, shape: type[Ref], parameter: str) -> tuple[Ref, ...]:
     """Decode the JSON list in a query parameter. Raises Refused."""
     try:
         refs: tuple[Ref, ...] = msgspec.json.decode(text, type=tuple[shape, ...])  # type: ignore[valid-type]

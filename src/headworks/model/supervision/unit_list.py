@@ -6,7 +6,7 @@ The console caches them for all open pages (`console/changes.py`), so that pages
 
 from collections.abc import Callable, Iterable
 from functools import cached_property
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
@@ -170,9 +170,6 @@ class ListedUnit:
         return short_names(" ".join(part for part in parts if part)).lower()
 
 
-Listed = TypeVar("Listed", bound=ListedUnit)
-
-
 def count(units: Iterable[ListedUnit]) -> dict[str, int]:
     """Count the units of each kind."""
     counts = dict.fromkeys(KINDS, 0)
@@ -182,7 +179,7 @@ def count(units: Iterable[ListedUnit]) -> dict[str, int]:
     return counts
 
 
-def select(
+def select[Listed: ListedUnit](
     units: Iterable[Listed], query: UnitQuery, ranks: dict[str, Any] | None = None
 ) -> tuple[list[Listed], dict[str, int]]:
     """Return the matching units in order, and the counts by kind of those that pass the text filter.

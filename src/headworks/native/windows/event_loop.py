@@ -8,13 +8,12 @@ import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from queue import SimpleQueue
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 from headworks.native.windows import polling
 
 assert sys.platform == "win32"
 
-T = TypeVar("T")
 READ_BYTES = 1 << 16
 _MASKS = {
     selectors.EVENT_READ: polling.READ,
@@ -29,7 +28,7 @@ def new_loop() -> asyncio.AbstractEventLoop:
     return _SelectorLoop(_UnlimitedSelector())
 
 
-def run(main: Coroutine[Any, Any, T]) -> T:
+def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Like `asyncio.run`."""
     with asyncio.Runner(loop_factory=new_loop) as runner:
         return runner.run(main)

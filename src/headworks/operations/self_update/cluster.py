@@ -14,15 +14,16 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import dropwhile
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
-from headworks.client import Answer, Client, Shape
+from headworks.client import Answer, Client
 from headworks.client.responses import Apps, LogLines, NodeList, NodeShape, Units, Upgrade
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
@@ -310,10 +311,10 @@ class _ClusterUpdate:
             for line in dropwhile(lambda line: HEADING not in line["text"], lines):
                 self._procedure.report(f"{node}: {one_line(line['text'])}")
 
-    def _get(self, shape: type[Shape], path: str) -> Shape:
+    def _get[Shape: Mapping[str, Any]](self, shape: type[Shape], path: str) -> Shape:
         return retry_unavailable(self._client, partial(self._client.fetch, shape, "GET", path))
 
-    def _retry(self, call: Callable[[], Shape]) -> Shape:
+    def _retry[Shape: Mapping[str, Any]](self, call: Callable[[], Shape]) -> Shape:
         deadline = time.monotonic() + UNREACHABLE_S_MAX
         while True:
             try:

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -36,7 +36,6 @@ from headworks.system.stage import history as stage_history
 
 WAIT_S = 10.0
 PROGRAM = "headworks.stage.replay"
-T = TypeVar("T")
 
 
 def move_positions(
@@ -165,7 +164,7 @@ def process_options(home: Path, unit: UnitSpec, launch: Launch) -> dict[str, Any
     return {"cwd": launch.directory, "env": launch.env | {"HEADWORKS_TOKEN": "", "HEADWORKS_SOCKET": ""}, **credentials}
 
 
-def run_program(home: Path, unit: UnitSpec, launch: Launch, module: str, request: object, *, shape: type[T]) -> T:
+def run_program[T](home: Path, unit: UnitSpec, launch: Launch, module: str, request: object, *, shape: type[T]) -> T:
     """Run a program that acts for a stage, with JSON on its stdin and stdout."""
     result = subprocess.run(
         [sys.executable, "-P", "-m", module],

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from itertools import groupby
-from typing import Any, TypeVar
+from typing import Any
 
 from headworks.model.records.field_types import TEXT, FieldTypes
 from headworks.model.signals.device_values import NUMERIC, compared_number, example, is_placeholder, number_or_text
@@ -29,7 +29,6 @@ _LOOSER = {
 _NUMBER_TYPES = {"real", "double", "float", "int", "integer", "bigint", "numeric", "decimal"}
 _NUMBER_BEFORE = re.compile(r"(?:^| )(?:[-+*/%]|//|[\d.]\S* [<>=!][>=]?)$")
 _NUMBER_AFTER = re.compile(r"(?:[-+*/%]|//)(?: |$)|(?:[<>=!][>=]?|between (?:- )?[\d.]\S* and) (?:- )?[\d.]")
-_T = TypeVar("_T")
 
 
 @dataclass
@@ -88,7 +87,7 @@ class Aggregates:
         """Define the function that `sql` calls, with the method of an SQLite connection."""
         create_function("headworks_reading", 2, self._reading, deterministic=True)
 
-    def run(self, query: Callable[[], _T], warn: Callable[[str], None], types: FieldTypes) -> _T:
+    def run[T](self, query: Callable[[], T], warn: Callable[[str], None], types: FieldTypes) -> T:
         """Run the query, and again if an operand turns out to be text. `types`: of the input columns."""
         texts = {name.casefold() for name, declared in types.items() if declared == TEXT}
         for operand in self.operands:

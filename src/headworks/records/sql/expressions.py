@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from itertools import pairwise
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from headworks.model.records.field_types import BOOLEAN, FLOAT64, FRACTIONAL, INT64, TEXT, FieldType, decimal_type, fits
 from headworks.records.sql.functions import NUMERIC_AGGREGATES
@@ -19,7 +19,7 @@ from headworks.records.sql.timestamps import TimeOperand, miscompares_datetime, 
 from headworks.records.sql.tokens import words_of
 
 SUM_PRECISION = 38
-Node: TypeAlias = "str | tuple[Node, ...]"  # a token, or the content of parentheses or of CASE … END
+type Node = str | tuple[Node, ...]  # a token, or the content of parentheses or of CASE … END
 _NUMBER = re.compile(r"(?:\d+\.?\d*|\.\d+)(?:e[-+]?\d{1,4})?", re.ASCII)
 _LITERAL_PREFIX = re.compile(rf"{_NUMBER.pattern}|x(?=')", re.ASCII)
 _ARITHMETIC = {"+", "-", "*", "/", "//", "%"}

@@ -7,7 +7,7 @@ Read next: `comparisons.py`, which chooses the operands.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from headworks.records.sql.tokens import NAME, NESTING_MAX, NUMBER, words_of
 
@@ -38,8 +38,8 @@ class Expression(NamedTuple):
         return self.sql
 
 
-Part: TypeAlias = "Expression | str"  # a string is a keyword or an operator, in lower case
-Adapter: TypeAlias = Callable[[Expression, Relation, Expression], str]
+type Part = Expression | str  # a string is a keyword or an operator, in lower case
+type Adapter = Callable[[Expression, Relation, Expression], str]
 
 
 def with_operands(sql: str, adapt: Adapter) -> str:

@@ -1,7 +1,7 @@
 """The interface of the two ways to follow a table, `id_scan.py` and `timestamp_scan.py`, and their batching."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Protocol, TypeVar, overload
+from typing import Protocol, overload
 
 from headworks.model.stage.positions import Position
 from headworks.stage.databases.table_reader import Condition, OrderedTable, Row
@@ -46,9 +46,6 @@ class Cursor(Protocol):
         """The stored form."""
 
 
-C = TypeVar("C", bound=Cursor)
-
-
 class LazyPositions(Sequence[Position]):
     """Computes the position after a row on demand; most batches need only their last one."""
 
@@ -68,7 +65,9 @@ class LazyPositions(Sequence[Position]):
         return self._after(self._counts[index])
 
 
-def batches(scan: Scan, cursor: C, rows: Sequence[Row], advance: Callable[[C, Sequence[Row]], C]) -> Iterator[Batch]:
+def batches[C: Cursor](
+    scan: Scan, cursor: C, rows: Sequence[Row], advance: Callable[[C, Sequence[Row]], C]
+) -> Iterator[Batch]:
     """Split a page into batches. An empty page yields an empty batch, which carries the cursor."""
 
     def positions(start: C, chunk: Sequence[Row]) -> LazyPositions:

@@ -8,10 +8,10 @@ Called by `chain.py` and `chain_steps.py`. Waiting for another stage is signalle
 
 import hashlib
 from collections.abc import Callable, Iterable, Mapping
+from functools import cached_property
 from typing import NamedTuple
 
 from headworks.errors import Unavailable
-from headworks.foundation.lazy import lazy_property
 from headworks.model.stage.specs import target_of_group
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.notes import CLOSED, CONNECTED, LEAVING, LEFT, PAUSED, Notes, of_kind
@@ -64,7 +64,7 @@ class ChainState:
         """A stage's offsets in its desired source, including those set by an operator."""
         return self.at(Reader(group, self.wiring[group]), *CONNECTED, "")
 
-    @lazy_property
+    @cached_property
     def moving(self) -> list[Reader]:
         """The connections that must end."""
         return [reader for reader in self.readers(self.wiring) if reader.topic != self.wiring[reader.group]]
@@ -73,7 +73,7 @@ class ChainState:
         """The `moving` readers of one topic."""
         return [reader for reader in self.moving if reader.topic == topic]
 
-    @lazy_property
+    @cached_property
     def removed(self) -> list[str]:
         """The app's groups that are not in the wiring."""
         app = next(iter(self.wiring)).partition(".")[0]
@@ -111,7 +111,7 @@ class ChainState:
         others = self._writers(reader.topic, sorted(off_path))
         return removed + [writer for writer in others if self.wiring[reader.group] in self._origins(writer.topic)]
 
-    @lazy_property
+    @cached_property
     def skipped(self) -> set[Reader]:
         """The `skipped_writers` of all moving stages."""
         return {writer for reader in self.moving for writer in self.skipped_writers(reader)}

@@ -9,7 +9,7 @@ Read next: `topics.py`.
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from headworks.errors import Refused, Unavailable
 from headworks.records.frames import Frame
@@ -22,7 +22,6 @@ BATCH_RECORDS_MAX = 1000  # per partition and read; a stored batch is not split
 FULL_BYTES, FULL_RECORDS = 512 << 10, 500  # such a response may have been cut off by a limit of its client
 STALLED_S = 30.0
 SPANS_MAX = 256  # per partition; beyond that, the newest span grows
-_T = TypeVar("_T")
 
 
 class _Span(NamedTuple):
@@ -42,7 +41,7 @@ class SharedFetch(Protocol):
     def leave(self) -> None:
         """Fetch nothing until the next `take`."""
 
-    def once(self, key: Hashable, compute: Callable[[], _T]) -> _T:
+    def once[T](self, key: Hashable, compute: Callable[[], T]) -> T:
         """A result that all stages need in the same round of a tick, such as the end of a topic."""
 
 

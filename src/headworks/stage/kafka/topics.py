@@ -10,7 +10,7 @@ to a chain.
 
 import time
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from headworks.connector_api.registry import ARCHIVE_KINDS
 from headworks.errors import Conflict, Refused, Unavailable
@@ -37,7 +37,6 @@ PARTITIONS_MAX = 1000  # of a topic that a stage reads
 RENEW_S = 3600.0  # interval for recommitting offsets, which Kafka expires after a week or a day
 WAIT_S_MIN = 0.02  # the read timeout just after records have arrived
 BEGINNING = -1  # a pseudo-offset: the oldest available record
-_T = TypeVar("_T")
 
 
 class OffsetPositions(Sequence[Position]):
@@ -89,7 +88,7 @@ class TopicSource:
         """Call this before `open`."""
         self._shared = shared
 
-    def once(self, key: Hashable, compute: Callable[[], _T]) -> _T:
+    def once[T](self, key: Hashable, compute: Callable[[], T]) -> T:
         """See `SharedFetch`. The key need only be unique within the topic."""
         return compute() if self._shared is None else self._shared.once((self._topic, key), compute)
 

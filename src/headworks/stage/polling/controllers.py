@@ -12,14 +12,14 @@ from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from headworks.connector_api.polling.driver import AddressT, Bad, Device, Driver, Point, Result, Session
+from headworks.connector_api.polling.driver import Bad, Device, Driver, Point, Result, Session
 
 RUNNING = ""
 PAUSE_S_MIN, PAUSE_S_MAX, PAUSE_FACTOR = 5.0, 3600.0, 4
 log = logging.getLogger("headworks")
 
 
-class ControllerSession(Session[AddressT], Protocol[AddressT]):
+class ControllerSession[AddressT](Session[AddressT], Protocol):
     """Applies the timeout to each response."""
 
     async def stop_reason(self) -> str | None:
@@ -41,7 +41,7 @@ class _ModeSupport:
         self.due_at = time.monotonic() + self.pause_s
 
 
-class ControllerDriver(Driver[AddressT]):
+class ControllerDriver[AddressT](Driver[AddressT]):
     """Each line is one controller. The options must include `accept`, which turns the check off."""
 
     applies_timeout = True
@@ -61,7 +61,7 @@ class ControllerDriver(Driver[AddressT]):
         return session if device.options["accept"] else _CheckedSession(session, self.open, support)
 
 
-class _CheckedSession(Session[AddressT]):
+class _CheckedSession[AddressT](Session[AddressT]):
     def __init__(
         self,
         session: ControllerSession[AddressT],

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Hashable, Mapping
 from functools import partial
-from typing import TypeVar, cast
+from typing import cast
 
 from headworks.stage.route import Route
 from headworks.stage.tick.feed import FRAME_OFFSETS_MAX, SharedBatch, Subscription
@@ -12,7 +12,6 @@ from headworks.streams.client.interface import END, KafkaClient
 
 NEAR_OFFSETS_MAX = 2 * FRAME_OFFSETS_MAX  # before the end of a topic
 PATIENCE_FRACTION, PATIENCE_S_MAX = 0.1, 1.0
-_T = TypeVar("_T")
 
 
 class TickReader:
@@ -91,9 +90,9 @@ class TickReader:
         if (subscription := self._subscription) is not None:
             subscription.cancel()
 
-    def once(self, key: Hashable, compute: Callable[[], _T]) -> _T:
+    def once[T](self, key: Hashable, compute: Callable[[], T]) -> T:
         if (lookups := self.lookups) is None:
             return compute()
         if key not in lookups:
             lookups[key] = compute()
-        return cast(_T, lookups[key])
+        return cast(T, lookups[key])

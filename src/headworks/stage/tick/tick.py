@@ -69,7 +69,7 @@ class _Running:
     returned: threading.Event  # set if the step returns after its eviction
 
 
-_Steps = Generator[_Step, bool, None]  # receives whether each step has returned in time
+_Steps = Generator[_Step, bool]  # receives whether each step has returned in time
 
 
 class Tick:

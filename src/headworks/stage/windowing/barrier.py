@@ -68,7 +68,7 @@ class Barrier:
         return inf
 
 
-def pause(seconds: float, awaited: str = "") -> Generator[str, None, None]:
+def pause(seconds: float, awaited: str = "") -> Generator[str]:
     """Yield until some time has passed."""
     until = time.monotonic() + seconds
     while time.monotonic() < until:

@@ -12,7 +12,6 @@ Read next: `upstream.py` sends requests, `barrier_responder.py` replies.
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TypeVar
 
 import msgspec
 
@@ -35,7 +34,6 @@ class Reply(msgspec.Struct, frozen=True):
     heartbeat: int = 0
 
 
-_Message = TypeVar("_Message", Request, Reply)
 _SUFFIXES = {Request: BARRIER_REQUEST, Reply: BARRIER_REPLY}
 
 
@@ -59,7 +57,7 @@ class Mailbox:
             group = self.group + _SUFFIXES[type(message)]
             self.client.commit_offsets(group, offsets, msgspec.json.encode(message).decode())
 
-    def _read(self, kind: type[_Message]) -> list[_Message]:
+    def _read[Message: (Request, Reply)](self, kind: type[Message]) -> list[Message]:
         messages = []
         for (topic, _), committed in sorted(self.client.committed(self.group + _SUFFIXES[kind]).items()):
             if topic == self.topic:

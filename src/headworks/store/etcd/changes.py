@@ -41,7 +41,7 @@ class _Manner(NamedTuple):
 
 async def changes(
     gateway: Gateway, keys: Keys, after: Token, *, live: bool = False, silences: int = 0
-) -> AsyncGenerator[Batch, None]:
+) -> AsyncGenerator[Batch]:
     """Yield each batch following `after` while the connection lasts. Raises `Compacted` or `Unavailable`.
 
     A write of the identity record yields an empty batch. With `live`, the stream ends when that record names another
@@ -61,7 +61,7 @@ async def changes(
                 raise Unavailable(error.message) from error
 
 
-async def _watched(gateway: Gateway, keys: Keys, after: Token, options: _Manner) -> AsyncGenerator[Batch, None]:
+async def _watched(gateway: Gateway, keys: Keys, after: Token, options: _Manner) -> AsyncGenerator[Batch]:
     live, in_parts, revision_s = options
     request = WatchRequest(WatchCreation(keys.first, keys.end, max(1, after.rev), prev_kv=True, fragment=in_parts))
     revision: list[Change] = []  # the changes of the current revision

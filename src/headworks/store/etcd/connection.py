@@ -66,7 +66,7 @@ class EtcdConnection:
             raise ValueError("the response is too large")
         return await self._reader.readexactly(self._length)
 
-    async def lines(self, line_bytes_max: int) -> AsyncGenerator[bytes, None]:
+    async def lines(self, line_bytes_max: int) -> AsyncGenerator[bytes]:
         """Yield the lines of a streaming response. Raises `TooLarge` if one exceeds `line_bytes_max`."""
         rest = bytearray()
         async for part in receive_chunks(self._reader, BUFFER_BYTES):

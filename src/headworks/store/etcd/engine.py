@@ -131,7 +131,7 @@ class Etcd:
         results = self._keys.results(ops, response.responses) if ops else ()
         return TxnResult(response.succeeded, response.header.revision, results)
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         """Without `since`, the watch may include what others committed just before the call."""
         assert self._keys.first <= self._keys.encode(below(prefix)[0]) < self._keys.end, "the prefix is out of scope"
         return self._watch(prefix, since or self._history.now)
@@ -182,7 +182,7 @@ class Etcd:
         self._gateway.close()
         self._lease_gateway.close()
 
-    async def _watch(self, prefix: str, since: Token) -> AsyncGenerator[Batch, None]:
+    async def _watch(self, prefix: str, since: Token) -> AsyncGenerator[Batch]:
         await self._history.reach(since)
         async with aclosing(self._history.feed.watch(prefix, since)) as batches:
             async for batch in batches:

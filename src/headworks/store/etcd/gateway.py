@@ -13,7 +13,6 @@ import asyncio
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 import msgspec
 
@@ -29,7 +28,6 @@ LOGIN = "/v3/auth/authenticate"
 PAUSE_S = 0.1  # after none of the members could be reached
 # Errors that indicate a broken connection or a peer that is not a gateway. TimeoutError is an OSError.
 BROKEN = (OSError, EOFError, ValueError, asyncio.LimitOverrunError, msgspec.MsgspecError)
-A = TypeVar("A")
 
 
 class Gateway:
@@ -47,7 +45,7 @@ class Gateway:
         self._free = asyncio.Semaphore(requests_max)
         self._token: str | None = None  # empty: there is no user, or etcd has no accounts
 
-    async def repeat(self, path: str, request: EtcdRequest, kind: type[A], timeout_s: float) -> A:
+    async def repeat[A](self, path: str, request: EtcdRequest, kind: type[A], timeout_s: float) -> A:
         """Send a request that is safe to retry. Raises `Unavailable` if no member responds in time."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
@@ -63,7 +61,7 @@ class Gateway:
                     raise Unavailable(cause.message, hint=cause.hint) from cause
             await asyncio.sleep(PAUSE_S)
 
-    async def send(self, path: str, request: EtcdRequest, kind: type[A], timeout_s: float) -> A:
+    async def send[A](self, path: str, request: EtcdRequest, kind: type[A], timeout_s: float) -> A:
         """Send a request at most once. Raises `Unknown` if the response is lost."""
         deadline = asyncio.get_running_loop().time() + timeout_s
         try:
@@ -84,7 +82,7 @@ class Gateway:
 
     async def follow(
         self, path: str, request: EtcdRequest, silence_s: Callable[[], float], line_bytes_max: int
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Yield the lines of a streaming response. Raises `Unavailable` if it breaks or is silent for `silence_s()`."""
         loop = asyncio.get_running_loop()
         connection = await self._connect(loop.time() + ATTEMPT_S)
@@ -109,7 +107,7 @@ class Gateway:
         while self._idle:
             self._idle.pop().close()
 
-    async def _exchange(self, path: str, body: bytes, kind: type[A], deadline: float) -> A:
+    async def _exchange[A](self, path: str, body: bytes, kind: type[A], deadline: float) -> A:
         connection = await self._connect(deadline)
         async with self._failover_on_error(connection, deadline):
             await self._begin(connection, path, body)

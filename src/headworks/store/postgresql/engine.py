@@ -119,7 +119,7 @@ class Postgresql:
         rows = await self._writer.do(partial(txn_request, txn), size_bytes, timeout_s)
         return txn_result(txn, rows, self.limits.lease_keys_max)
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         return self._follower.watch(prefix, since or self._reader.place)
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:

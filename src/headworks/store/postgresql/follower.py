@@ -69,7 +69,7 @@ class Follower:
         if self._feed.is_watched:
             self._wakeup.set()
 
-    async def watch(self, prefix: str, since: Token) -> AsyncGenerator[Batch, None]:
+    async def watch(self, prefix: str, since: Token) -> AsyncGenerator[Batch]:
         """Implements `Engine.watch`. If `since` is ahead of the feed, the feed must catch up first."""
         known_rev = min(since.rev, self._reader.place.rev)
         while self._feed.place.rev < known_rev and not self._closed:

@@ -11,7 +11,7 @@ Next: `writer.py`.
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import groupby
-from typing import Any, TypeAlias
+from typing import Any
 
 from headworks.store.errors import LeaseNotFound, TooLarge
 from headworks.store.types import (
@@ -35,8 +35,8 @@ from headworks.store.types import (
 )
 from headworks.store.validation import below
 
-Row: TypeAlias = tuple[Any, ...]
-Request: TypeAlias = dict[str, Any]
+type Row = tuple[Any, ...]
+type Request = dict[str, Any]
 
 
 def txn_request(txn: Txn, contents: list[bytes]) -> Request:

@@ -133,7 +133,7 @@ class Sqlite:
         assert isinstance(result, TxnResult)
         return result
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         return self._feed.watch(prefix, since)
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:

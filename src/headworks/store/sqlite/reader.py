@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from headworks.store.errors import Compacted
 from headworks.store.sqlite.tables import (
@@ -33,8 +32,6 @@ from headworks.store.validation import below
 HISTORY_ROWS_MAX = 1000
 HISTORY_BYTES_MAX = 4 << 20
 
-T = TypeVar("T")
-
 
 class Reader:
     def __init__(self, path: Path, quota_bytes: int) -> None:
@@ -43,7 +40,7 @@ class Reader:
         self._quota_bytes = quota_bytes
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="store-read")
 
-    async def run(self, read: Callable[[], T]) -> T:
+    async def run[T](self, read: Callable[[], T]) -> T:
         """Run one of the read methods on the reader thread."""
         try:
             return await asyncio.get_running_loop().run_in_executor(self._thread, read)

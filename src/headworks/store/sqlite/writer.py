@@ -18,7 +18,7 @@ import sqlite3
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from msgspec import Struct
 
@@ -47,8 +47,8 @@ class Job(Struct, eq=False):
     after: Callable[[], None] | None = None
 
 
-Answer: TypeAlias = tuple[Job, Any, Exception | None]
-Deliver: TypeAlias = Callable[[Sequence[Answer], Sequence[Batch]], None]
+type Answer = tuple[Job, Any, Exception | None]
+type Deliver = Callable[[Sequence[Answer], Sequence[Batch]], None]
 
 
 class Writer(threading.Thread):

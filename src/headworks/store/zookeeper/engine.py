@@ -14,7 +14,7 @@ import logging
 import secrets
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
-from typing import Self, TypeVar
+from typing import Self
 
 from kazoo.exceptions import ConnectionLoss, NodeExistsError, NoNodeError
 from msgspec import Struct
@@ -54,7 +54,6 @@ UNPROTECTED = (
 )
 
 log = logging.getLogger("headworks")
-T = TypeVar("T")
 
 
 class ZookeeperOptions(Struct, frozen=True, kw_only=True):
@@ -115,7 +114,7 @@ class Zookeeper:
         size_bytes = sum(len(op.key) + len(op.value) for op in (*txn.then, *txn.orelse) if isinstance(op, Put))
         return await self._execute(lambda draft: draft.txn(txn), timeout_s, size_bytes)
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         """Without a token, start at this process's revision, which may include others' most recent commits."""
         return self._sequencer.history.watch(prefix, since)
 
@@ -156,7 +155,7 @@ class Zookeeper:
         if self._closed:
             raise NotSent("cannot use the store: it is closed")
 
-    async def _read(self, work: Callable[[Draft], T]) -> T:
+    async def _read[T](self, work: Callable[[Draft], T]) -> T:
         """Like `_execute`, for a read-only request."""
         try:
             return await self._execute(work, self.limits.timeout_s)
@@ -165,7 +164,7 @@ class Zookeeper:
                 raise
             raise Unavailable(f"cannot read the store: {self._timeout_reason(self.limits.timeout_s)}") from error
 
-    async def _execute(self, work: Callable[[Draft], T], timeout_s: float, size_bytes: int = 0) -> T:
+    async def _execute[T](self, work: Callable[[Draft], T], timeout_s: float, size_bytes: int = 0) -> T:
         """Run a request on the sequencer. On timeout, the error indicates whether it may still be applied."""
         self._check_open()
         request = Request(work, asyncio.get_running_loop().create_future(), size_bytes)

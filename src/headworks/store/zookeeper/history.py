@@ -88,7 +88,7 @@ class ZookeeperHistory:
         large = [mark.rev for mark in self._marks if mark.logged_bytes < self._logged_bytes - KEEP_BYTES]
         return max(old + large, default=0)
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         """Implements `Engine.watch`."""
         assert self._feed is not None
         return self._feed.watch(prefix, since)

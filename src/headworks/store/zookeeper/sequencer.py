@@ -16,7 +16,7 @@ import asyncio
 import secrets
 from collections import deque
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from kazoo.exceptions import BadVersionError, ConnectionLoss, NoNodeError
@@ -53,8 +53,6 @@ LOADS_MAX = 10
 REVS_BETWEEN_EPOCHS = 1_000_000  # so that no revision of a lost history is used again
 ENDED_MAX = 10_000  # leases
 CLOSE_S = 1.0  # time to finish background work when no requests are queued
-
-T = TypeVar("T")
 
 
 class Request(Struct, eq=False):
@@ -122,7 +120,7 @@ class Sequencer:
         self._waiting.append(request)
         self._wake.set()
 
-    async def request(self, work: Callable[[Draft], T], size_bytes: int = 0) -> T:
+    async def request[T](self, work: Callable[[Draft], T], size_bytes: int = 0) -> T:
         """Run `work` and return its result, without a timeout."""
         request = Request(work, asyncio.get_running_loop().create_future(), size_bytes)
         self.submit(request)

@@ -18,7 +18,7 @@ import logging
 import ssl
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import (
@@ -95,7 +95,7 @@ class Check(Struct, frozen=True):
     version: int = -1
 
 
-Change: TypeAlias = Create | SetData | Remove | Check
+type Change = Create | SetData | Remove | Check
 
 
 class Rejected(Exception):

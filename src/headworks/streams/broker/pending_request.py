@@ -7,16 +7,15 @@ To register a handler:
 """
 
 from collections.abc import Callable
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from headworks.streams.protocol.api import Api, Chunks
 from headworks.streams.protocol.frames import response_frame
 
-Method = TypeVar("Method", bound=Callable[..., Any])
 HANDLERS: dict[type[Api], Callable[..., Any]] = {}
 
 
-def handles(api: type[Api]) -> Callable[[Method], Method]:
+def handles[Method: Callable[..., Any]](api: type[Api]) -> Callable[[Method], Method]:
     """Register a handler, which returns the response, or None to respond later with `PendingRequest.answer`."""
 
     def mark(method: Method) -> Method:

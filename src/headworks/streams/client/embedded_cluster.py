@@ -9,7 +9,7 @@ Not thread-safe. Read next: `records.py`.
 
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from headworks.errors import Refused, Unavailable
 from headworks.native.polling import HasFileno
@@ -21,7 +21,6 @@ from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.api import Api
 from headworks.streams.protocol.topics import Metadata
 
-T = TypeVar("T")
 SEVERAL_NODES = "several_nodes"
 
 
@@ -69,7 +68,7 @@ class Cluster:
             self._connection.close()
         self._connection = None
 
-    def persist(self, work: Callable[[], T]) -> T:
+    def persist[T](self, work: Callable[[], T]) -> T:
         """Return the result of `work`, retrying while it raises `Unavailable`."""
         return persist(work, self.patience_s, self.on_wait, self.close)
 

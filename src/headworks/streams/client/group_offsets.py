@@ -5,7 +5,7 @@ Used by `hw topic lag`, `hw topic reset` and metrics. Committing offsets is part
 
 import heapq
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from uuid import UUID
 
 from headworks.errors import Conflict, Corrupt, Refused
@@ -17,7 +17,6 @@ from headworks.streams.declared_readers import is_internal
 COUNTED_MAX = 50
 MEMBERS_NAMED_MAX = 10
 CLIENT_ID_CHARACTERS_MAX = 100
-T = TypeVar("T")
 
 
 class Lag(NamedTuple):
@@ -36,7 +35,7 @@ def committed_offsets(cluster: KafkaClient, group: str) -> dict[TopicPartition, 
     return undamaged_offsets(group, *cluster.offsets_and_lost(group))
 
 
-def undamaged_offsets(
+def undamaged_offsets[T](
     group: str, offsets: dict[TopicPartition, T], lost: Iterable[TopicPartition]
 ) -> dict[TopicPartition, T]:
     """Return `offsets`, or raise `Corrupt` if an offset was lost, since the group would start over. Pure."""

@@ -15,14 +15,13 @@ Clients are not thread-safe; `another` creates one for another thread. Read next
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Any, NamedTuple, Protocol, Self, TypeVar
+from typing import Any, NamedTuple, Protocol, Self
 
 from headworks.errors import Error, Unavailable
 from headworks.streams.log.record_batch import BatchHeader, Record, unpack
 from headworks.streams.protocol.records import ListOffsets
 from headworks.streams.protocol.topics import Metadata
 
-T = TypeVar("T")
 # gzip, which every Kafka client reads, but not for a single record, so that size limits still apply to its content
 AUTOMATIC_CODEC = "auto"
 START, END, COUNT = ListOffsets.START, ListOffsets.END, ListOffsets.COUNT
@@ -191,7 +190,7 @@ class KafkaClient(Protocol):
     def close(self) -> None:
         """Close all connections; the client may be used again."""
 
-    def persist(self, work: Callable[[], T]) -> T:
+    def persist[T](self, work: Callable[[], T]) -> T:
         """Return the result of `work`, retrying while it raises `Unavailable`."""
 
     # --- topics

@@ -2,17 +2,15 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from headworks.errors import Unavailable
 
-T = TypeVar("T")
 RETRY_S, RETRY_S_MAX = 0.02, 0.5
 RETRY_FRACTION = 0.2  # of the elapsed time, which bounds the extra latency after a recovery
 SILENT_S = 5.0  # longer outages are reported
 
 
-def persist(
+def persist[T](
     work: Callable[[], T],
     patience_s: float,
     on_wait: Callable[[Unavailable], object] | None = None,

@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import cached_property
 from math import inf
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 from uuid import UUID
 
 from confluent_kafka import (
@@ -58,7 +58,6 @@ from headworks.streams.log.record_batch import unpack
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.topics import Metadata
 
-T = TypeVar("T")
 REQUEST_TIMEOUT_S = 15.0  # the request timeout for a reachable cluster
 DOWN_S, ALREADY_DOWN_S = 0.3, 2.0  # grace period once all brokers are down: during a request, or before it
 # librdkafka 2.16 has a use-after-free when it finds the group coordinator for a request that has timed out. These
@@ -120,7 +119,7 @@ class ClusterClient:
         self._admin_client, self._writer, self._nodes = None, None, ()
         wait_until_destroyed()
 
-    def persist(self, work: Callable[[], T]) -> T:
+    def persist[T](self, work: Callable[[], T]) -> T:
         """Retry `work` without reconnecting, since librdkafka manages its own connections."""
         return persist(work, self.patience_s, self.on_wait)
 
@@ -208,7 +207,7 @@ class ClusterClient:
                     raise
         return topics
 
-    def _retry_until_propagated(self, names: Iterable[str], work: Callable[[], T]) -> T:
+    def _retry_until_propagated[T](self, names: Iterable[str], work: Callable[[], T]) -> T:
         """Return the result of `work`, retrying while these topics exist but have not reached every broker."""
 
         def attempt() -> T:
@@ -403,7 +402,7 @@ class ClusterClient:
 
         return self._query_coordinators(attempt)
 
-    def _query_coordinators(self, work: Callable[[], T]) -> T:
+    def _query_coordinators[T](self, work: Callable[[], T]) -> T:
         """Like `persist`, but replace the admin client after a failure.
 
         The old one would keep addressing a former coordinator, and could send abandoned requests at any later time.

@@ -16,7 +16,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 from weakref import WeakSet
 
 from confluent_kafka import Consumer, KafkaException, Producer
@@ -27,7 +27,6 @@ from headworks.native.forks import in_forked_children
 from headworks.streams.client.interface import TopicPartition
 from headworks.streams.kafka.errors import Reports, sentence
 
-T = TypeVar("T")
 DESTROY_S = 5.0
 CLOSE_S = 60.0  # leaving a group can take a whole session timeout
 RELEASE_POLL_S = 0.001
@@ -43,7 +42,7 @@ class ClusterAccess(Protocol):
     on_wait: Callable[[Unavailable], object] | None
 
     def settings(self, reports: Reports) -> dict[str, Any]: ...
-    def persist(self, work: Callable[[], T]) -> T: ...
+    def persist[T](self, work: Callable[[], T]) -> T: ...
     def reach(self) -> None: ...
     def topics(self, names: Iterable[str]) -> Mapping[str, object]: ...
     def missing_copies(self, name: str) -> str: ...
@@ -103,7 +102,7 @@ def wait_until_destroyed() -> None:
         done.wait(deadline - time.monotonic())
 
 
-def make(kind: type[T], settings: Mapping[str, Any]) -> T:
+def make[T](kind: type[T], settings: Mapping[str, Any]) -> T:
     """Create a librdkafka handle. Raise `Refused` if a setting, or a file that it refers to, is invalid."""
     try:
         handle = kind(settings)  # type: ignore[call-arg]

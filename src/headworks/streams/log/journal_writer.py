@@ -9,11 +9,10 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from headworks.errors import Refused, Unavailable
 
-T = TypeVar("T")
 TOGETHER_MAX = 1000  # items in one write
 RETRY_S = 1.0
 
@@ -22,7 +21,7 @@ def _ignore(_: Any) -> None:
     """Ignore the result."""
 
 
-class JournalWriter(Generic[T]):
+class JournalWriter[T]:
     """A queue with a single writer, which runs in a thread.
 
     `write` receives the queued items in order. If it raises `Unavailable`, as on a full disk, it must have written

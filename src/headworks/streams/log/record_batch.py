@@ -22,7 +22,7 @@ from functools import partial
 from importlib import import_module
 from itertools import repeat
 from operator import itemgetter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import google_crc32c
 lazy import cramjam
@@ -46,9 +46,6 @@ NO_TEXT = "surrogateescape"  # round-trips the header names of clients that do n
 
 Headers = tuple[tuple[str, bytes | None], ...]
 Buffer = bytes | bytearray | memoryview
-
-
-T = TypeVar("T")
 
 
 class Record(NamedTuple):
@@ -322,7 +319,7 @@ def unpack(batch: Buffer) -> list[Record]:
     return unpack_into(_new_record, batch)
 
 
-def unpack_into(make: Callable[[Fields], T], batch: Buffer) -> list[T]:
+def unpack_into[T](make: Callable[[Fields], T], batch: Buffer) -> list[T]:
     """Like `unpack`, but build each result by calling `make` on the record's fields. `make` should be fast."""
     return list(map(make, zip(*unpack_columns([batch]), strict=True)))
 

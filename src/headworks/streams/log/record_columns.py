@@ -9,12 +9,11 @@ Read next: `records/frames.py`, which adds the columns that are derived from the
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat
 from operator import itemgetter
-from typing import Any, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from headworks.streams.log.record_batch import Columns, Headers, Record
 
 LOOKUP_COST = 8  # of building a single row, relative to building one among all
-_T = TypeVar("_T")
 _FIELDS = range(len(Record._fields))
 
 
@@ -154,7 +153,7 @@ class RecordColumns(Sequence[Record]):
         return repr(list(self))
 
 
-def picked(items: Sequence[_T], indexes: Sequence[int]) -> list[_T]:
+def picked[T](items: Sequence[T], indexes: Sequence[int]) -> list[T]:
     """The items at these indexes."""
     return list(itemgetter(*indexes)(items)) if len(indexes) > 1 else [items[index] for index in indexes]
 

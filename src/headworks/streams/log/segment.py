@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from headworks.foundation.files import replace, replacing
 from headworks.native import clocks
@@ -34,7 +34,6 @@ from headworks.streams.log.recovery.scan import CHUNK_BYTES, DamagedBatch, Read,
 
 LOG, INDEX, TIMES = ".log", ".index", ".timeindex"
 _DIGITS = 20
-Result = TypeVar("Result")
 
 
 def path_of(directory: Path, base_offset: int, suffix: str = LOG) -> Path:
@@ -325,7 +324,7 @@ class ActiveSegment:
         """Overwrite written bytes. Like `sync_records`, it may run in any thread."""
         self._with_file(self._fd, LOG, lambda fd: write_at(fd, data, position))
 
-    def _with_file(self, fd: int, suffix: str, use: Callable[[int], Result]) -> Result:
+    def _with_file[Result](self, fd: int, suffix: str, use: Callable[[int], Result]) -> Result:
         if fd >= 0:
             return use(fd)
         fd = open_file(path_of(self.folder, self.base_offset, suffix), os.O_RDWR)

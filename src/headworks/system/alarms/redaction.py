@@ -1,7 +1,6 @@
 """Removes this node's secrets from the alerts and episodes that another node or a viewer receives."""
 
 import asyncio
-from typing import TypeVar
 
 import msgspec
 
@@ -9,10 +8,8 @@ from headworks.config.known_secrets import KnownSecrets
 from headworks.foundation.redact import Redactor
 from headworks.model.alarms.episodes import Episode
 
-Message = TypeVar("Message")
 
-
-async def without_secrets(secrets: KnownSecrets, message: Message) -> Message:
+async def without_secrets[Message](secrets: KnownSecrets, message: Message) -> Message:
     """IDs stay, since nodes match their copies by them."""
 
     def redact() -> Message:

@@ -14,7 +14,7 @@ import os
 import pkgutil
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from importlib import import_module
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
 from msgspec import Struct
 from starlette.requests import Request
@@ -24,7 +24,6 @@ from headworks.roles import Role
 from headworks.system.api.context import ApiContext
 
 Http = Request  # avoids a clash with the model's `Request`
-Handler = TypeVar("Handler", bound=Callable[[ApiContext, Http], Awaitable[Any]])
 # Given the responses of other nodes and the names of the unreachable ones, returns responses in place of the latter.
 StandIns = Callable[[ApiContext, Http, Mapping[str, Any], Collection[str]], Awaitable[Mapping[str, Any]]]
 
@@ -74,7 +73,7 @@ def endpoints() -> list[Endpoint]:
     return sorted(_declared, key=lambda declared: (not declared.path.startswith("/v1/"), declared.path))
 
 
-def endpoint(
+def endpoint[Handler: Callable[[ApiContext, Http], Awaitable[Any]]](
     method: str,
     path: str,
     *,

@@ -4,17 +4,14 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from headworks.errors import NotFound
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http
 from headworks.system.api.request_body import WAIT_S_MAX, number
 
-Answer = TypeVar("Answer")
 
-
-async def long_poll(
+async def long_poll[Answer](
     context: ApiContext,
     http: Http,
     changed: Callable[[], asyncio.Event],

@@ -1,7 +1,6 @@
 """Helpers for reading a request's body and query parameters, and for identifying its sender."""
 
 import asyncio
-from typing import TypeVar
 from urllib.parse import unquote
 
 import msgspec
@@ -15,7 +14,6 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http
 from headworks.system.unit_data.unit_data import CallingRun
 
-T = TypeVar("T")
 BODY_BYTES_MAX = 32 << 20
 BODY_S_MAX = 30.0
 WAIT_S_MAX = 300.0  # maximum duration of a long poll
@@ -36,12 +34,12 @@ async def content(http: Http, bytes_max: int = BODY_BYTES_MAX) -> bytes:
     return bytes(data)
 
 
-async def body_of(http: Http, shape: type[T], bytes_max: int = BODY_BYTES_MAX) -> T:
+async def body_of[T](http: Http, shape: type[T], bytes_max: int = BODY_BYTES_MAX) -> T:
     """Read the request body and decode it as `shape`."""
     return read_as(shape, await content(http, bytes_max))
 
 
-def read_as(shape: type[T], data: bytes) -> T:
+def read_as[T](shape: type[T], data: bytes) -> T:
     """Decode JSON as `shape`, or raise Refused."""
     try:
         return msgspec.json.decode(data, type=shape)

@@ -10,7 +10,7 @@ its version is older, is not: its return or update changes the member list, whic
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import wraps
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from headworks.errors import Denied, Error, Unavailable
 from headworks.system.cluster.peers import CONCURRENCY_MAX, Question, decode_response
@@ -18,7 +18,6 @@ from headworks.system.loop.tasks import repeat
 lazy from headworks.system.cluster.membership import Nodes
 
 RETRY_S = 5.0
-Response = TypeVar("Response")
 
 
 class Round(NamedTuple):
@@ -61,7 +60,7 @@ class ExchangeLoop:
         is_liveness_unknown = bool(members.cut_off_at)
         return is_liveness_unknown or members.is_up(node)
 
-    async def send(
+    async def send[Response](
         self,
         requests: Mapping[str, Question],
         shape: type[Response],
@@ -83,7 +82,7 @@ class ExchangeLoop:
 
         return await for_each_node(requests, exchange)
 
-    async def call(
+    async def call[Response](
         self, node: str, request: Question, shape: type[Response], long_running_s: float | None = None
     ) -> Response:
         """Send one request, with the interactive timeouts unless it is long-running. Raises the node's error."""

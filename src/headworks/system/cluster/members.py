@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -34,7 +33,6 @@ CHALLENGE_S = 10.0  # for a running edge node to restore its deleted heartbeat
 RETRY_S = 1.0
 FAST_RETRY_S = 0.1
 LEAVE_S = 1.0
-Value = TypeVar("Value")
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -372,7 +370,7 @@ def _apply(entries: dict[str, bytes], events: list[Event]) -> None:
             entries[event.key] = event.entry.value
 
 
-def _decoded(value: bytes, kind: type[Value]) -> Value:
+def _decoded[Value](value: bytes, kind: type[Value]) -> Value:
     try:
         return msgspec.json.decode(value, type=kind)
     except msgspec.DecodeError as error:

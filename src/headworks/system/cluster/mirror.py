@@ -9,7 +9,7 @@ Used by `apps/assignment.py` and `apps/leader.py`, among others.
 import asyncio
 import zlib
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -20,7 +20,6 @@ from headworks.store import Entry, Store, Token
 RETRY_S = 1.0
 PLAIN_BYTES_MAX = 32 * 1024  # larger values are compressed
 VALUE_BYTES_MAX = 64 << 20  # uncompressed
-Value = TypeVar("Value")
 
 
 def encode(value: Any) -> bytes:
@@ -29,7 +28,7 @@ def encode(value: Any) -> bytes:
     return text if len(text) <= PLAIN_BYTES_MAX else zlib.compress(text)
 
 
-def decode(data: bytes, kind: type[Value]) -> Value:
+def decode[Value](data: bytes, kind: type[Value]) -> Value:
     """Decode a value from the cluster store. Raises Corrupt, naming any field that this version does not support."""
     try:
         if not data.startswith(b"{"):
@@ -40,7 +39,7 @@ def decode(data: bytes, kind: type[Value]) -> Value:
         raise Corrupt(f"cannot read a value of the cluster store: {error}") from error
 
 
-class Mirror(Generic[Value]):
+class Mirror[Value]:
     """The values under a prefix, by key relative to it. `key_filter` filters these names."""
 
     def __init__(

@@ -16,7 +16,6 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -36,7 +35,6 @@ from headworks.system.journals.event_history import Batch, History
 from headworks.system.loop.large_entries import Chunks
 lazy from headworks.store.sqlite.engine import Sqlite
 
-T = TypeVar("T")
 PART_BYTES_MAX = 200_000
 TURN_BYTES_MAX = 8 << 20  # events and requests; the journals take a turn as one batch, which must be under 16 MiB
 COMMIT_TIMEOUT_S = 30.0
@@ -174,6 +172,6 @@ def _parts(notes: list[HistoryEvent], requests: tuple[Request, ...]) -> Iterator
         yield Part(requests=tuple(request_group))
 
 
-def _grouped(items: Iterable[T], bytes_max: int) -> Iterator[list[T]]:
+def _grouped[T](items: Iterable[T], bytes_max: int) -> Iterator[list[T]]:
     """Group items into at most `bytes_max` bytes each; a larger item gets its own group."""
     return batches(items, lambda item: len(msgspec.json.encode(item)), bytes_max)

@@ -16,7 +16,6 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from functools import partial
-from typing import Generic, TypeVar
 
 from msgspec import Struct, field
 
@@ -26,10 +25,8 @@ from headworks.names import instance_of
 SLOW_S = 0.3
 PREPARE_TIMEOUT_S = 5.0
 
-T = TypeVar("T")
 
-
-class _Step(Struct, Generic[T], eq=False):
+class _Step[T](Struct, eq=False):
     """One run to prepare."""
 
     state: State
@@ -38,7 +35,7 @@ class _Step(Struct, Generic[T], eq=False):
     begun_at: float = 0.0  # monotonic
 
 
-class Preparation(Generic[T]):
+class Preparation[T]:
     """`make` prepares a run; `give_up` returns the result for a run whose files do not respond.
 
     While `is_extended` returns True, starts may be waiting for an operation with its own timeout, and do not expire.
@@ -124,7 +121,7 @@ class Preparation(Generic[T]):
                     return step
 
 
-def _resolve_future(result: Future[T], work: Callable[[], T]) -> None:
+def _resolve_future[T](result: Future[T], work: Callable[[], T]) -> None:
     """Set the future to the result or exception of `work`, unless it is already set."""
     try:
         value = work()

@@ -13,7 +13,6 @@ import time
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -46,7 +45,6 @@ PHASE_S = 120.0  # a node that catches up waits this long for each phase of its 
 USERS_SHOWN_MAX = 10
 ABSENT = SecretCopy()
 Copies = dict[str, SecretCopy]
-Response = TypeVar("Response")
 
 
 class SecretQuery(msgspec.Struct, frozen=True):
@@ -252,7 +250,7 @@ class SecretDistribution:
             raise Unavailable(f"cannot write the secret {name}: {str(error.strerror).lower()}") from None
         self._requested.discard(name)
 
-    async def _fan_out(
+    async def _fan_out[Response](
         self, nodes: Collection[str], path: str, body: object, shape: type[Response]
     ) -> tuple[dict[str, Response], dict[str, Error]]:
         """Send a request to several nodes in parallel. Returns the responses and the errors."""

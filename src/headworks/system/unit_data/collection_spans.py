@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -31,7 +30,6 @@ SETTLING_S = 3.0  # from the start of a span to its first save, in which a sourc
 REST_FACTOR = 50  # requests examine the devices for at most this fraction of the time
 FETCH_S, RETRY_S = 120.0, 30.0
 OWN, ALIVE = "@own", "@alive"  # no node has such a name
-T = TypeVar("T")
 
 
 class CollectionSpans:
@@ -178,7 +176,7 @@ class CollectionSpans:
                 logs[name].extend(alive_ms)
         return logs
 
-    def _read(self, name: str, shape: type[T]) -> T | None:
+    def _read[T](self, name: str, shape: type[T]) -> T | None:
         path = self._directory / f"{name}.json"
         try:
             return msgspec.json.decode(path.read_bytes(), type=shape)

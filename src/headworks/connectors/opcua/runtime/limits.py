@@ -5,7 +5,6 @@ A server need not advertise its limits, so a request that it rejects for its siz
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from asyncua import ua
 from asyncua.ua.uaerrors import UaError, UaStatusCodeError
@@ -19,8 +18,6 @@ _TOO_LARGE = (
     "BadResponseTooLarge",
     "BadEncodingLimitsExceeded",
 )
-Operation = TypeVar("Operation")
-Result = TypeVar("Result")
 
 
 def status_of(error: UaStatusCodeError) -> ua.StatusCode:
@@ -34,7 +31,7 @@ class OperationLimit:
 
     size: int = OPERATIONS_MAX
 
-    async def send(
+    async def send[Operation, Result](
         self, operations: Sequence[Operation], request: Callable[[list[Operation]], Awaitable[list[Result]]]
     ) -> list[Result | ua.StatusCode]:
         """One result for each operation, or a status if it is too large even on its own."""
@@ -43,7 +40,7 @@ class OperationLimit:
             results += await self._send_batch(batch, request)
         return results
 
-    async def _send_batch(
+    async def _send_batch[Operation, Result](
         self, batch: list[Operation], request: Callable[[list[Operation]], Awaitable[list[Result]]]
     ) -> Sequence[Result | ua.StatusCode]:
         try:

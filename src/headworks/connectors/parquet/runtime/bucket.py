@@ -11,7 +11,7 @@ import uuid
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import unquote
 
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
@@ -31,7 +31,6 @@ BACKOFF_S, BACKOFF_S_MAX = 0.25, 2.0
 MESSAGE_CHARS_MAX = 300
 _THROTTLED = re.compile(r"<Code>SlowDown</Code>|status code: (429|503)")
 _NEEDS_CHECKSUM = re.compile(r"<Message>[^<]*(Content-MD5|x-amz-checksum)")
-T = TypeVar("T")
 
 
 class Bucket:
@@ -127,7 +126,7 @@ class Bucket:
         hint = "exactly-once delivery needs a store that enforces If-None-Match and If-Match"
         raise Conflict(f"cannot write to {self.shown}: the store does not support conditional writes", hint=hint)
 
-    def _request(self, operation: str, send: Callable[[S3Store], T], timeout: str = TIMEOUT) -> T:
+    def _request[T](self, operation: str, send: Callable[[S3Store], T], timeout: str = TIMEOUT) -> T:
         if (outbound := current_outbound()) != self._outbound:
             self._outbound, self._stores = outbound, {}
         for attempt in range(1, ATTEMPTS_MAX + 1):

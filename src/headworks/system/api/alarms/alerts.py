@@ -7,7 +7,7 @@ as `shop/pump` for the name of a unit. `core/alarms/alerts.py` decides when a pr
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Annotated, TypeVar
+from typing import Annotated
 from urllib.parse import unquote
 
 import msgspec
@@ -54,7 +54,6 @@ __all__ = ["AlertShape", "alert_for"]
 
 EXPLAINED_MAX = 10  # alerts that include their last output
 LISTED_MAX = 100_000
-Shape = TypeVar("Shape")
 
 
 class Alerts(msgspec.Struct, frozen=True):
@@ -224,7 +223,7 @@ async def author_and_note(http: Http, by: str, note: str) -> tuple[str, str]:
     return sanitize_text(by) or await caller_of(http), sanitize_text(note, NOTE_CHARS_MAX)
 
 
-async def redacted(context: ApiContext, response: Shape) -> Shape:
+async def redacted[Shape](context: ApiContext, response: Shape) -> Shape:
     """Remove this node's secrets from a response to another node. IDs stay, since nodes match their copies by them."""
     return await without_secrets(context.secrets, response)
 

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from operator import attrgetter
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -31,7 +30,6 @@ STDERR_INSTANCES_MAX = 50
 STDERR_BYTES_MAX = 2 * 1024 * 1024  # output searched for the lines of stderr or of one run
 DISCONNECT_POLL_S = 1.0  # interval for detecting a disconnected client
 
-Found = TypeVar("Found")
 _threads = ThreadPoolExecutor(4, "logs")  # separate from the threads for history, units and the store
 
 
@@ -124,7 +122,7 @@ async def _read_for(http: Http, home: str, instances: tuple[str, ...], log_query
     return await in_thread(http, lambda: _read(Path(home), list(instances), log_query), log_query)
 
 
-async def in_thread(http: Http, read: Callable[[], Found], query: LogQuery) -> Found:
+async def in_thread[Found](http: Http, read: Callable[[], Found], query: LogQuery) -> Found:
     """Run `read` in the thread pool for logs, and abort it if the client disconnects."""
     reading = asyncio.get_running_loop().run_in_executor(_threads, read)
     try:

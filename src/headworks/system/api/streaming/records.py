@@ -12,7 +12,7 @@ import base64
 import heapq
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -35,7 +35,6 @@ lazy from headworks.streams.client.interface import COUNT, END, START, KafkaClie
 lazy from headworks.streams.declared_readers import is_internal
 lazy from headworks.streams.log.record_batch import Record
 
-T = TypeVar("T")
 RETRY_TIMEOUT_S = 2.0
 RATE_S = 60.0
 TOPICS_MAX = 200
@@ -213,7 +212,7 @@ async def value(context: ApiContext, http: Http) -> Response:
     return Response(data or b"", media_type="application/octet-stream", headers=headers)
 
 
-async def with_client(context: ApiContext, operation: Callable[[KafkaClient], T]) -> T:
+async def with_client[T](context: ApiContext, operation: Callable[[KafkaClient], T]) -> T:
     """Connect to the broker and call `operation` with the client, in a thread."""
     broker = context.broker
     if broker.state not in ("up", "external"):

@@ -19,7 +19,7 @@ import asyncio
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Mapping
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -72,7 +72,6 @@ COMMIT_S = 60.0
 
 LIST_S, POLL_INTERVAL_S = 2.0, 0.1
 EVERYWHERE = "it runs on every node"
-Value = TypeVar("Value")
 
 
 class ClusterApps:
@@ -185,7 +184,7 @@ class ClusterApps:
         """The latest report of each node; empty while the cluster store is unavailable."""
         return {node: report for node, (report, _) in (await self._listed(REPORTS, NodeReport)).items()}
 
-    async def _listed(self, prefix: str, kind: type[Value]) -> Mapping[str, tuple[Value, int]]:
+    async def _listed[Value](self, prefix: str, kind: type[Value]) -> Mapping[str, tuple[Value, int]]:
         if not self._members.cut_off_at:
             with suppress(Error, TimeoutError):
                 async with asyncio.timeout(LIST_S):

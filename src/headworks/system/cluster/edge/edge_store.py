@@ -94,12 +94,10 @@ class EdgeView:
         ops = txn.then if done.ok else txn.orelse
         return replace(done, results=tuple(_result(keys, *pair) for pair in zip(ops, done.results, strict=True)))
 
-    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
+    def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch]:
         return self._follow(prefix, self._keys(), self._engine.watch(prefix, since))
 
-    async def _follow(
-        self, prefix: str, initial: EdgeKeys, batches: AsyncGenerator[Batch, None]
-    ) -> AsyncGenerator[Batch, None]:
+    async def _follow(self, prefix: str, initial: EdgeKeys, batches: AsyncGenerator[Batch]) -> AsyncGenerator[Batch]:
         bookmark_at: float | None = None  # the first bookmark means "caught up", so only the engine may send it
         async with aclosing(batches):
             async for batch in batches:
