@@ -11,6 +11,7 @@ shows the valid syntax. Read next: schedules/day_rules.py (roll rules) and sched
 import re
 from collections.abc import Callable, Iterable
 from datetime import UTC, date, datetime, timedelta
+from itertools import batched
 from typing import Literal
 
 import msgspec
@@ -86,8 +87,7 @@ def combined(combine: Callable[[Calendar, Calendar], Calendar], parts: Iterable[
     """
     remaining = list(parts)
     while len(remaining) > 1:
-        pairs = [remaining[index : index + 2] for index in range(0, len(remaining), 2)]
-        remaining = [combine(*pair) if len(pair) == 2 else pair[0] for pair in pairs]
+        remaining = [combine(*pair) if len(pair) == 2 else pair[0] for pair in batched(remaining, 2)]
     return remaining[0] if remaining else None
 
 

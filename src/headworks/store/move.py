@@ -17,6 +17,7 @@ import secrets
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import suppress
+from itertools import batched
 
 from msgspec import Struct, structs
 
@@ -200,9 +201,7 @@ class _Copy:
         for lease, entries in leased.items():
             with suppress(LeaseNotFound):  # just expired
                 ttl_s = (await self._old.lease(KeepAlive(lease))).ttl_s
-                self._leased += [
-                    (ttl_s, entries[start : start + LEASED_MAX]) for start in range(0, len(entries), LEASED_MAX)
-                ]
+                self._leased += [(ttl_s, list(batch)) for batch in batched(entries, LEASED_MAX)]
         await self._lease(LATE_S)
         await self._put([Put(key, value) for key, value in plain.items()])
         token, target_token = status.token, (await self._new.status()).token

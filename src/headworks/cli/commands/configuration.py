@@ -9,6 +9,7 @@ import os
 import shlex
 import sys
 from contextlib import suppress
+from itertools import batched
 from typing import Any
 
 import click
@@ -283,8 +284,8 @@ def with_existing_topics(client: Client, planned: Plan, old: PlatformSpec | None
     names, batch_size = newly_declared(old, new), 50
     actual: ActualTopics = {}
     with as_platform(), suppress(Refused):  # a planner may not list topics; an older system process lacks `actual`
-        for start in range(0, len(names), batch_size):
-            query = "&".join(f"actual={name}" for name in names[start : start + batch_size])
+        for batch in batched(names, batch_size):
+            query = "&".join(f"actual={name}" for name in batch)
             response = client.call("GET", f"/v1/topics?{query}", timeout_s=CHANGE_S)
             actual |= msgspec.convert(response.get("actual", {}), ActualTopics)
     return msgspec.structs.replace(planned, settings=tuple(with_adoption_risks(planned.settings, actual, new.topics)))

@@ -14,6 +14,7 @@ import socket
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from glob import glob
+from itertools import batched
 from typing import Any
 
 from headworks.config.importers import ini
@@ -254,8 +255,7 @@ class _Texts:
         except ValueError:
             tokens = [""]
         variables: dict[str, str] = {}
-        for at in range(0, len(tokens), 4):
-            name, *rest = tokens[at : at + 4]
+        for name, *rest in batched(tokens, 4):
             if len(rest) < 2 or rest[0] != "=" or (len(rest) == 3 and rest[2] != ","):
                 hint = 'write KEY="value",OTHER="value", quoting values that are not alphanumeric'
                 hint = ini.comment_hint(node, self.draft.report) or hint

@@ -4,6 +4,7 @@ Read first: `history/series/reader.py`. The statistics equal those of a report w
 """
 
 from collections.abc import Sequence
+from itertools import batched
 from math import inf, isnan
 from typing import Any
 
@@ -21,8 +22,8 @@ Series = dict[str, Any]
 def traced(reader: SeriesReader, signals: Sequence[Signal], width_ms: int) -> Steps[dict[Signal, Series]]:
     """Each series has a point for each interval of this width."""
     series = dict[Signal, Series]()
-    for start in range(0, len(signals), SIGNALS_AT_ONCE):
-        series |= yield from _traced_together(reader, signals[start : start + SIGNALS_AT_ONCE], width_ms)
+    for batch in batched(signals, SIGNALS_AT_ONCE):
+        series |= yield from _traced_together(reader, batch, width_ms)
     return series
 
 

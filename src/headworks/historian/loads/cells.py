@@ -8,7 +8,7 @@ import os
 from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
-from itertools import islice
+from itertools import batched, islice
 from typing import IO
 
 import pyarrow as pa
@@ -70,7 +70,7 @@ class CsvCells:
         others = [name for name in self.sample if name != VALUE]
         positions, date_at = list(map(self.names.index, others)), self.names.index(date_column)
         rows = self._layout.rows(self._text) if days.stop < len(self.names) else self._rows()
-        while chunk := list(islice(rows, CHUNK_CELLS // len(self.names))):
+        for chunk in batched(rows, CHUNK_CELLS // len(self.names)):
             origins, starts_ms, values = list[int](), list[int](), list[str]()
             dates = [cells[date_at].strip() if date_at < len(cells) else "" for _, cells in chunk]
             try:
@@ -135,7 +135,7 @@ class CsvCells:
 
     def _parsed_by_row(self, line: int) -> Iterator[pa.Table]:
         rows = self._layout._replace(data_line=line).rows(self._text)
-        while chunk := list(islice(rows, CHUNK_CELLS // len(self.names))):
+        for chunk in batched(rows, CHUNK_CELLS // len(self.names)):
             columns = [pa.array(cells, pa.string()) for cells in zip(*(row.cells for row in chunk), strict=True)]
             yield pa.table([*columns, [row.line for row in chunk]], [*self.names, LINE])
 

@@ -15,6 +15,7 @@ import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from itertools import batched
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
@@ -146,8 +147,8 @@ class Restic:
 
     def forget(self, snapshots: Sequence[str]) -> None:
         """Delete snapshots. Their data stays until `prune`. Some versions report success if the store refuses."""
-        for start in range(0, len(snapshots), FORGET_BATCH_SIZE):
-            self._run("forget", "--quiet", *snapshots[start : start + FORGET_BATCH_SIZE])
+        for batch in batched(snapshots, FORGET_BATCH_SIZE):
+            self._run("forget", "--quiet", *batch)
         if snapshots and (remaining := self._listed("snapshots") & {id[:SHORT_ID_CHARS] for id in snapshots}):
             raise Unavailable(f"the repository has refused to delete {len(remaining)} of {len(snapshots)} snapshots")
 

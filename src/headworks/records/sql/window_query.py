@@ -12,7 +12,7 @@ import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
-from itertools import chain, islice
+from itertools import batched, chain
 from typing import Any, NamedTuple
 
 from headworks.errors import Refused, Unavailable
@@ -50,8 +50,7 @@ class Chunk(NamedTuple):
 
 def chunks_of(numbered: Iterable[tuple[int, Record]]) -> Iterator[Chunk]:
     """Collect numbered records."""
-    remaining = iter(numbered)
-    while pairs := list(islice(remaining, INSERT_ROWS_MAX)):
+    for pairs in batched(numbered, INSERT_ROWS_MAX):
         yield Chunk(*zip(*pairs, strict=True))
 
 

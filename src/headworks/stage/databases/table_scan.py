@@ -1,6 +1,7 @@
 """The interface of the two ways to follow a table, `id_scan.py` and `timestamp_scan.py`, and their batching."""
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import batched
 from typing import Protocol, overload
 
 from headworks.model.stage.positions import Position
@@ -76,8 +77,7 @@ def batches[C: Cursor](
     position = cursor.position()
     if not rows:
         yield Batch(0, [], [], position)
-    for index in range(0, len(rows), BATCH_ROWS_MAX):
-        chunk = rows[index : index + BATCH_ROWS_MAX]
+    for chunk in batched(rows, BATCH_ROWS_MAX):
         records, after_each = scan.records(chunk, position.offset), positions(cursor, chunk)
         cursor = advance(cursor, chunk)
         position = cursor.position()

@@ -22,7 +22,7 @@ import secrets
 import uuid
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
-from itertools import pairwise
+from itertools import batched, pairwise
 
 import msgspec
 from kazoo.exceptions import NodeExistsError, NoNodeError
@@ -223,8 +223,8 @@ class ZookeeperLog:
             is_old = int(rev) <= (newest.rev if kind == CHECKPOINT else upto)
             if is_old and not (newest.parts and name.startswith(newest.name)):
                 old.append(f"{self.folder}/parts/{name}")
-        for start in range(0, len(old), CHANGES_PER_REMOVAL):
+        for paths in batched(old, CHANGES_PER_REMOVAL):
             try:
-                await self._session.multi([Remove(path) for path in old[start : start + CHANGES_PER_REMOVAL]])
+                await self._session.multi([Remove(path) for path in paths])
             except Rejected:
                 return  # another process has deleted some; retry next time

@@ -5,6 +5,7 @@ Used by `embedded.py` and `consumer.py`. Read next: `group_offsets.py`, which bu
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from itertools import batched
 
 from headworks.errors import Conflict, Unavailable
 from headworks.streams.client.embedded_cluster import Cluster
@@ -48,7 +49,7 @@ def count_members(cluster: Cluster, groups: Sequence[str]) -> dict[str, int]:
             check(description.error, f"describe group {description.group}")
         return {description.group: len(description.members) for description in descriptions}
 
-    parts = [groups[first : first + GROUPS_PER_REQUEST] for first in range(0, len(groups), GROUPS_PER_REQUEST)]
+    parts = map(list, batched(groups, GROUPS_PER_REQUEST))
     return {name: count for part in parts for name, count in cluster.persist(partial(attempt, part)).items()}
 
 
@@ -103,11 +104,8 @@ def committed_and_lost(
 def offsets_of_groups(cluster: Cluster, groups: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
     """The committed offsets of several groups, fetched in batches."""
     offsets = {}
-    for first in range(0, len(groups), GROUPS_PER_REQUEST):
-        requested = [
-            OffsetFetch.Request.Group(group=group_id, topics=None)
-            for group_id in groups[first : first + GROUPS_PER_REQUEST]
-        ]
+    for batch in batched(groups, GROUPS_PER_REQUEST):
+        requested = [OffsetFetch.Request.Group(group=group_id, topics=None) for group_id in batch]
         response = cluster.persist(partial(cluster.ask, OffsetFetch, OffsetFetch.Request(groups=requested)))
         for group in response.groups:
             check(group.error, f"fetch the offsets of {group.group}")

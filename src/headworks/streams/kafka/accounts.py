@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
+from itertools import batched
 from typing import Any
 
 from confluent_kafka.admin import (
@@ -43,10 +44,10 @@ class KafkaAccounts(ClusterClient):
         actual = {acl for acl in listed if acl.principal.startswith(f"User:{prefix}")}
         desired = {acl for user, access in users.items() for acl in _acls(user, access)}
         obsolete, missing = list(map(_filter_for, actual - desired)), list(desired - actual)
-        for start in range(0, len(obsolete), BATCH_MAX):
-            self._wait(self._admin.delete_acls(obsolete[start : start + BATCH_MAX]), "delete Kafka ACLs")
-        for start in range(0, len(missing), BATCH_MAX):
-            self._wait(self._admin.create_acls(missing[start : start + BATCH_MAX]), "create Kafka ACLs")
+        for batch in batched(obsolete, BATCH_MAX):
+            self._wait(self._admin.delete_acls(list(batch)), "delete Kafka ACLs")
+        for batch in batched(missing, BATCH_MAX):
+            self._wait(self._admin.create_acls(list(batch)), "create Kafka ACLs")
         request: Any = self._admin.describe_user_scram_credentials()
         for user in self._result(request, "list the Kafka users"):
             if user.startswith(prefix) and user not in users:

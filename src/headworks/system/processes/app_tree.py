@@ -15,6 +15,7 @@ Created by `system/assemble.py`; `dropped_archives.py` signals directory changes
 import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from itertools import batched
 from pathlib import Path
 
 import msgspec
@@ -85,8 +86,8 @@ class AppTree:
         stored = self._written[app] if app in self._written else await self._read(app)
         ops: list[Op] = [Put(key, value) for key, value in desired.items() if stored.get(key) != value]
         ops += [Delete(key) for key in stored.keys() - desired.keys()]
-        for start in range(0, len(ops), WRITES_MAX):
-            await self._store.txn((), ops[start : start + WRITES_MAX])
+        for batch in batched(ops, WRITES_MAX):
+            await self._store.txn((), batch)
         self._written[app] = dict(desired)
 
     async def _read(self, app: str) -> dict[str, bytes]:

@@ -10,6 +10,7 @@ Next: `spawn_request.py` and `hooks/` (setting up a run), `system/boot/connectio
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future
+from itertools import batched
 from typing import Any
 
 from msgspec.structs import asdict
@@ -323,7 +324,7 @@ def _timed_out(run: str) -> RunEnded:
 
 
 def _batches(runs: list[str]) -> list[list[str]]:
-    return [runs[start : start + BATCH_MAX] for start in range(0, len(runs), BATCH_MAX)]
+    return [list(batch) for batch in batched(runs, BATCH_MAX)]
 
 
 def _rank(state: State, unit: UnitSpec) -> int:

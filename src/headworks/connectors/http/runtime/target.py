@@ -1,6 +1,7 @@
 """A URL as a target. The position is the stage's consumer group in the source, committed after each 2xx response."""
 
 from collections.abc import Mapping
+from itertools import batched
 
 import msgspec
 
@@ -37,9 +38,8 @@ class HttpTarget(GroupTarget):
         return self._influx.warning if self._influx else ""
 
     def send(self, partition: int, records: Mapping[str, Record]) -> None:
-        entries = list(records.items())
-        for start in range(0, len(entries), self.records_max):
-            self._post(partition, dict(entries[start : start + self.records_max]))
+        for entries in batched(records.items(), self.records_max):
+            self._post(partition, dict(entries))
 
     def _post(self, partition: int, records: Mapping[str, Record]) -> None:
         if self._route.stopping.is_set():

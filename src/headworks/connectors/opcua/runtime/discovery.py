@@ -1,6 +1,7 @@
 """Lists the variables of an OPC UA server for `hw init --from`. Read next: `browsing.py`."""
 
 from collections.abc import Sequence
+from itertools import batched
 
 from asyncua import ua
 from asyncua.common.node import Node
@@ -50,8 +51,8 @@ async def _units(session: OpcUaSession, variables: Sequence[Node]) -> dict[Node,
     """The property `EngineeringUnits` of analog items. A server that refuses the requests has no units."""
     units = dict[Node, str]()
     try:
-        for start in range(0, len(variables), PATHS_PER_REQUEST):
-            units |= await _read_units(session, variables[start : start + PATHS_PER_REQUEST])
+        for batch in batched(variables, PATHS_PER_REQUEST):
+            units |= await _read_units(session, batch)
     except UaStatusCodeError as error:
         if concerns_session(error):
             raise

@@ -17,6 +17,7 @@ Used by `leader.py` and `cluster_apps.py`.
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
+from itertools import batched
 
 import msgspec
 
@@ -135,7 +136,7 @@ def changes(had: Mapping[str, bytes], desired: Mapping[str, bytes], lease: int =
     deletes: list[Op] = [Delete(key) for key in sorted(had.keys() - desired.keys())]
     puts: list[Op] = [Put(key, value, lease) for key, value in desired.items() if had.get(key) != value]
     for ops in (deletes, puts):
-        yield from (ops[at : at + WRITES_MAX] for at in range(0, len(ops), WRITES_MAX))
+        yield from map(list, batched(ops, WRITES_MAX))
 
 
 def release_entries(
