@@ -152,7 +152,7 @@ class Budget:
             if file not in outside_gate:
                 row = Recorded(row.gate_cpu_s)
             lines.append("\t".join([file, *row.cells()]))
-        (self._suite.root / TABLE).write_text("\n".join(lines) + "\n", encoding="utf-8")
+        (self._suite.root / TABLE).write_text("\n".join(lines) + "\n")
 
     def _shard_loads_s(self) -> dict[int, float]:
         loads_s: dict[int, float] = {}

@@ -124,7 +124,7 @@ def generated_files() -> dict[Path, str]:
     files[ROOT / commands.EXITS_FILE] = commands.exit_page()
     files[ROOT / import_keys.PAGE_FILE] = import_keys.page()
     for path in ROOT.glob("docs/**/*.md"):
-        page = path.read_text(encoding="utf-8")
+        page = path.read_text()
         if GENERATED_TABLE.search(page):
             files[path] = with_current_tables(page)
     return files
@@ -132,4 +132,4 @@ def generated_files() -> dict[Path, str]:
 
 if __name__ == "__main__":
     for file, content in (generated_files() | {STUB: stub_text()}).items():
-        file.write_text(content, encoding="utf-8")
+        file.write_text(content)

@@ -204,7 +204,7 @@ def run(pool: Pool, files: Sequence[str], selection: Selection, options: argpars
     elif pool.is_end_to_end:
         by_file = ["-m", " and ".join(["not alone", *markers]), *workers, "--dist=loadscope", "--no-loadscope-reorder"]
         result = run_pytest(pool.name, [*selection.arguments(files), *by_file], options)
-        if alone := [file for file in files if "mark.alone" in (ROOT / file).read_text(encoding="utf-8")]:
+        if alone := [file for file in files if "mark.alone" in (ROOT / file).read_text()]:
             arguments = [*selection.arguments(alone), "-m", " and ".join(["alone", *markers])]
             result.add(charge_all_cores(run_pytest(f"{pool.name}-alone", arguments, options)))
     else:

@@ -109,7 +109,7 @@ class Suite:
 
     def source(self, file: str) -> str:
         """Return the text of a file."""
-        return (self.root / file).read_text(encoding="utf-8")
+        return (self.root / file).read_text()
 
     def entries(self, file: str) -> Iterator[tuple[str, str]]:
         """Yield the location and text of each line of a list, without comments."""

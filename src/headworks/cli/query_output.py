@@ -24,7 +24,7 @@ _NUMBERS = {*_INTEGERS, "float", "double", "decimal"}
 def print_csv(result: Result) -> None:
     """Strings that a spreadsheet would evaluate get a leading apostrophe."""
     numeric = [kind in _NUMBERS for kind in result.types]
-    with tempfile.TemporaryFile("w+", encoding="utf-8", newline="") as spool:
+    with tempfile.TemporaryFile("w+", newline="") as spool:
         writer = csv.writer(spool)
         writer.writerow(map(escape_formula, result.names))
         for row in result.rows:

@@ -139,7 +139,7 @@ def write(directory: Path) -> None:
     """Write both pages into a checkout."""
     for name, text in ((COMMANDS_FILE, command_page()), (EXITS_FILE, exit_page())):
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(text, encoding="utf-8")
+        (directory / name).write_text(text)
 
 
 if __name__ == "__main__":

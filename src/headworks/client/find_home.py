@@ -282,7 +282,7 @@ def shown_name(home: Path) -> str:
 def _platform_in(home: Path) -> str:
     """The name of the platform that was applied to a home, or that it is a node of."""
     try:
-        return (home / Layout.PLATFORM_NAME).read_text(encoding="utf-8").strip()
+        return (home / Layout.PLATFORM_NAME).read_text().strip()
     except OSError:
         identity = _load_identity(home)
         return identity.platform if identity is not None else ""

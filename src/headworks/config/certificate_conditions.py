@@ -60,7 +60,7 @@ def certificate_conditions(home: Path, spec: PlatformSpec | None, now: float) ->
 def _uses(home: Path, spec: PlatformSpec | None) -> Iterator[_Use]:
     secrets = home / Layout.SECRETS
     with suppress(OSError):  # a server terminates TLS for the published services of all nodes
-        settings = (home / Layout.NGINX_FOLDER / "nginx.conf").read_text(encoding="utf-8")
+        settings = (home / Layout.NGINX_FOLDER / "nginx.conf").read_text()
         for file in sorted(secrets.glob("*.pem")):
             if f"server_name {file.stem};" in settings.replace('"', ""):
                 yield _Use(file.stem, file.stem, file, host=file.stem)

@@ -132,7 +132,7 @@ class SecretFiles:
     def new_lineage(self) -> str:
         """The nodes of a cluster agree on this lineage, so `hw secret set` also supersedes copies on offline nodes."""
         authority = self._home / Layout.NODE_AUTHORITY
-        return _fingerprint(authority.read_text(encoding="utf-8")) if authority.exists() else random_value()
+        return _fingerprint(authority.read_text()) if authority.exists() else random_value()
 
     def _write(self, name: str, value: str | None, version: SecretVersion | None) -> None:
         old_version, old_value = self.read_shared(name)

@@ -19,7 +19,7 @@ class ChartProcess:
     """Started on demand. Requests take turns."""
 
     def __init__(self, home: Path, zone: str) -> None:
-        self._command = (sys.executable, "-X", "utf8", "-P", "-m", "headworks.historian.charts", str(home), zone)
+        self._command = (sys.executable, "-P", "-m", "headworks.historian.charts", str(home), zone)
         self._scratch = home / Layout.CONSOLE_SCRATCH
         self._lock = asyncio.Lock()
         self._process: Process | None = None

@@ -14,7 +14,7 @@ from headworks.foundation.regexes import regex
 from headworks.model.stage.specs import is_topic
 
 PREVIEW_RECORDS, PREVIEW_S, PREVIEW_CHARS_MAX = 5, 60.0, 20_000
-_HW = (sys.executable, "-X", "utf8", "-P", "-c", "from headworks.cli.entry_point import run; run()")
+_HW = (sys.executable, "-P", "-c", "from headworks.cli.entry_point import run; run()")
 _UNIT = regex(r"[\w-]{1,100}/[\w-]{1,100}")
 
 

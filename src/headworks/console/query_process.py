@@ -20,7 +20,7 @@ async def serve_queries(home: Path) -> None:
         with connections.listen(str(query_socket(home))) as listener:
             while True:
                 await _await_caller(listener)
-                command = sys.executable, "-X", "utf8", "-P", "-m", "headworks.cli.resident", str(home)
+                command = sys.executable, "-P", "-m", "headworks.cli.resident", str(home)
                 process = await asyncio.create_subprocess_exec(*command, stdin=listener.fileno())
                 await process.wait()
                 _turn_away(listener)

@@ -15,9 +15,7 @@ from headworks.home import Layout
 async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """The console may choose another port when it restarts. While it is down, the proxy returns status 502."""
     with closing(writer), suppress(OSError, ValueError):
-        host, _, port = (
-            Path(os.environ["HEADWORKS_HOME"], Layout.CONSOLE_ADDRESS).read_text(encoding="utf-8").rpartition(":")
-        )
+        host, _, port = Path(os.environ["HEADWORKS_HOME"], Layout.CONSOLE_ADDRESS).read_text().rpartition(":")
         console_reader, console_writer = await asyncio.open_connection(host.strip("[]"), int(port))
         with closing(console_writer):
             await relay((reader, writer), (console_reader, console_writer))

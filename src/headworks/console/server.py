@@ -42,7 +42,7 @@ def listen(home: Path, address: str) -> socket.socket:
 def _bind_any(home: Path) -> socket.socket:
     previous_port = 0
     with suppress(OSError, ValueError):
-        previous_port = int((home / Layout.CONSOLE_ADDRESS).read_text(encoding="utf-8").rpartition(":")[2])
+        previous_port = int((home / Layout.CONSOLE_ADDRESS).read_text().rpartition(":")[2])
     for port in [*([previous_port] if previous_port else []), *range(PORT_FIRST, PORT_FIRST + PORTS)]:
         try:
             return listen_on(LOOPBACK_HOST, port, "console")

@@ -155,6 +155,6 @@ def remove_durably(path: Path) -> None:
 def lines_of(path: Path) -> list[str]:
     """The lines of a small file, or an empty list if it is unreadable."""
     try:
-        return path.read_text(errors="replace", encoding="utf-8").splitlines()
+        return path.read_text(errors="replace").splitlines()
     except OSError:
         return []

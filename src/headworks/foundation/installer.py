@@ -41,7 +41,7 @@ def owned_environment(prefix: str) -> OwnedEnvironment | None:
 
 def _read_owned(prefix: str) -> OwnedEnvironment | None:
     try:
-        with open(os.path.join(prefix, OWNED_FILE), encoding="utf-8") as file:
+        with open(os.path.join(prefix, OWNED_FILE)) as file:
             settings = dict(json.load(file))
     except OSError, ValueError, TypeError:
         return None

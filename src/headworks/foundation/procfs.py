@@ -102,7 +102,7 @@ def tcp_sockets(pid: int = 0) -> list[TcpSocket]:
     text = ""
     for table in ("tcp", "tcp6"):
         with suppress(OSError):
-            text += Path(f"/proc/{pid or 'self'}/net", table).read_text(encoding="utf-8")
+            text += Path(f"/proc/{pid or 'self'}/net", table).read_text()
     return [
         TcpSocket(host, int(port, 16), peer_host, int(peer_port, 16), state, int(uid), int(inode))
         for host, port, peer_host, peer_port, state, uid, inode in _SOCKET.findall(text)

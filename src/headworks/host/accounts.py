@@ -27,7 +27,7 @@ def closed_code(user: Account, files: Sequence[str] = (__file__, os.__file__)) -
     with acting_as(user):
         for file in files:
             try:
-                with open(file, encoding="utf-8"):
+                with open(file):
                     pass
             except OSError:
                 return file

@@ -91,7 +91,7 @@ def _own_interpreter() -> str:
 def interpreter(home: str | Path) -> str:
     """The interpreter that runs boot, or an empty string if it is unknown or missing."""
     try:
-        path = str(json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))["interpreter"])
+        path = str(json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text())["interpreter"])
     except OSError, ValueError, LookupError, TypeError:
         return ""
     return path if os.access(path, os.X_OK) else ""
@@ -99,10 +99,7 @@ def interpreter(home: str | Path) -> str:
 
 def system_argv(home: str | Path) -> list[str]:
     """The command line with which boot starts the system process."""
-    return [
-        str(argument)
-        for argument in json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))["system"]["argv"]
-    ]
+    return [str(argument) for argument in json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text())["system"]["argv"]]
 
 
 def renew_code(home: str | Path) -> None:
@@ -111,7 +108,7 @@ def renew_code(home: str | Path) -> None:
         _copy_package(Path(home) / Layout.BOOT_CODE)
     if interpreter(home) != _own_interpreter():
         file = Path(home) / Layout.BOOT_SETTINGS
-        settings = json.loads(file.read_text(encoding="utf-8")) | {"interpreter": _own_interpreter()}
+        settings = json.loads(file.read_text()) | {"interpreter": _own_interpreter()}
         files.replace(file, json.dumps(settings, indent=1).encode(), durable=True, shared=True)
 
 
@@ -120,7 +117,7 @@ def start_system_with(home: str | Path, argv: Sequence[str]) -> bool:
     file = Path(home) / Layout.BOOT_SETTINGS
     if system_argv(home) == list(argv):
         return False
-    settings = json.loads(file.read_text(encoding="utf-8"))
+    settings = json.loads(file.read_text())
     settings["system"]["argv"] = list(argv)
     files.replace(file, json.dumps(settings, indent=1).encode(), durable=True, shared=True)
     return True
@@ -202,7 +199,7 @@ def saved_env(home: str | Path) -> dict[str, str]:
     Units keep this PATH until the platform is down and a user starts it again.
     """
     try:
-        env = json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))["system"]["env"]
+        env = json.loads((Path(home) / Layout.BOOT_SETTINGS).read_text())["system"]["env"]
         return {str(name): str(value) for name, value in env.items()}
     except OSError, ValueError, LookupError, TypeError, AttributeError:
         return {}
@@ -212,7 +209,7 @@ def boot_argv(home: str | Path) -> list[str]:
     """The command line that runs boot in the foreground, as under a service manager."""
     home = Path(home).absolute()
     try:
-        interpreter = json.loads((home / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))["interpreter"]
+        interpreter = json.loads((home / Layout.BOOT_SETTINGS).read_text())["interpreter"]
     except OSError, ValueError, KeyError, TypeError:
         message = f"cannot start the boot process: {home / Layout.BOOT_SETTINGS} is missing or invalid"
         raise errors.NotFound(message, hint="run `hw up` to recreate it") from None
@@ -322,7 +319,7 @@ def _wait_for_hello(home: str | Path, pid: int, log_offset: int) -> dict[str, An
 
 def _was_not_taken_down(start: Path) -> bool:
     """The file contains a number, followed by the boot ID until the platform is shut down cleanly."""
-    return start.exists() and " " in start.read_text(encoding="utf-8")
+    return start.exists() and " " in start.read_text()
 
 
 def stop_stray_boots(home: str | Path, timeout_s: float) -> bool:

@@ -18,7 +18,7 @@ def failpoint(directory: Path) -> Failpoint:
     """Return the function to call with the name of each point."""
     path = directory / "die_at"
     try:
-        line, _, others = path.read_text(encoding="utf-8").strip().partition("\n")
+        line, _, others = path.read_text().strip().partition("\n")
     except OSError:
         return lambda here: None
     point, _, times = line.partition(":")
@@ -29,7 +29,7 @@ def failpoint(directory: Path) -> Failpoint:
         remaining -= here == point
         if remaining == 0 and here == point:
             try:
-                with path.open("r+", encoding="utf-8") as file:  # must not recreate a deleted file
+                with path.open("r+") as file:  # must not recreate a deleted file
                     file.truncate(file.write(others)) if others else path.unlink()
             except FileNotFoundError:
                 return

@@ -82,7 +82,7 @@ def record(directory: Path, parts: tuple[str, ...], owner: str) -> None:
 def recorded(directory: Path) -> tuple[str, str]:
     """The recorded digest and owner, or empty strings."""
     try:
-        code, _, owner = (directory / FILE).read_text(encoding="utf-8").partition(" ")
+        code, _, owner = (directory / FILE).read_text().partition(" ")
     except OSError, ValueError:
         return "", ""
     return code, owner

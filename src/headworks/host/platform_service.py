@@ -52,7 +52,7 @@ def service_of(home: Path) -> Service | None:
 
 def _starts_home(file: Path, home: Path) -> bool:
     with suppress(OSError, ValueError):
-        for line in file.read_text(encoding="utf-8").splitlines():
+        for line in file.read_text().splitlines():
             if line.startswith("ExecStart="):
                 *_, code, service_home = shlex.split(line.replace("%%", "%").replace("$$", "$"))
                 return code.endswith(Layout.BOOT_CODE) and home.samefile(service_home)

@@ -224,7 +224,7 @@ class Processes:
         ports = {tcp.port for tcp in sockets if tcp.state == LISTENING and f"socket:[{tcp.inode}]" in open_files}
         if any(tcp.state != LISTENING and tcp.port in ports for tcp in sockets):
             return True
-        with suppress(OSError), open("/proc/net/unix", encoding="utf-8") as table:
+        with suppress(OSError), open("/proc/net/unix") as table:
             listening = (fields for line in table if len(fields := line.split()) == 8 and fields[3] == "00010000")
             return any(f"socket:[{fields[6]}]" in open_files for fields in listening)
         return False

@@ -40,7 +40,7 @@ def pid_file_content(pid: int) -> bytes:
 def running_pid(file: Path) -> int | None:
     """The PID in a PID file, if that same process is still running."""
     try:
-        pid, start, boot = file.read_text(encoding="utf-8").split()
+        pid, start, boot = file.read_text().split()
         return int(pid) if boot == boot_id() and is_running(int(pid), int(start)) else None
     except OSError, ValueError:
         return None

@@ -45,7 +45,7 @@ def record(directory: Path, number: int, given: set[str]) -> None:
 def read(directory: Path) -> list[Change]:
     """All changes, the oldest first."""
     with suppress(FileNotFoundError):
-        with open(f"{directory}/{NAME}", encoding="utf-8") as file:
+        with open(f"{directory}/{NAME}") as file:
             lines = file.read().splitlines()
         return [(int(number), list(given)) for number, given in map(json.loads, lines)]
     return []

@@ -54,7 +54,7 @@ def systemctl(*words: str) -> str:
     """Run systemctl against the manager of `units_directory` and return its stdout. Raises Refused on failure."""
     environment = {**os.environ, **missing_variable()}
     argv = ["systemctl", *scope(), *words]
-    result = subprocess.run(argv, env=environment, capture_output=True, text=True, check=False, encoding="utf-8")
+    result = subprocess.run(argv, env=environment, capture_output=True, text=True, check=False)
     if result.returncode:
         raise Refused(f"cannot run {' '.join(argv)}: {result.stderr.strip()}")
     return result.stdout

@@ -170,7 +170,7 @@ def _environment_files(directory: Path) -> Iterator[tuple[str, str]]:
 def _shim_files(home: Path, python: str) -> Iterator[tuple[str, str]]:
     """The files that make `headworks` importable in any other Python. `python` has its dependencies."""
     version, packages = sys.version_info, site.getsitepackages()
-    yield "modules/headworks/__init__.py", Path(__file__).with_name("import_shim.py").read_text("utf-8")
+    yield "modules/headworks/__init__.py", Path(__file__).with_name("import_shim.py").read_text()
     source = str(Path(headworks.__file__).parent.parent)
     location = {"python": python, "source": source, "packages": packages, "retained": _retained_packages(home)}
     versions = {"version": version[:2], "oldest": OLDEST}

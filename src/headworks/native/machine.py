@@ -42,7 +42,7 @@ def machine_id() -> list[str]:
             timeout = (ctypes.c_long * 2)(5, 0)  # a timespec
             return [] if ctypes.CDLL(None).gethostuuid(host, timeout) else [host.raw.hex()]
         else:
-            with open("/etc/machine-id", errors="replace", encoding="utf-8") as file:
+            with open("/etc/machine-id", errors="replace") as file:
                 return file.read().splitlines()
     return []
 

@@ -39,7 +39,7 @@ KEY_USAGES = (
 
 def made(task: str, **fields: str) -> dict[str, str]:
     """Run a function of this module or of `sealing.py` in a subprocess. Blocks for about 0.3 s."""
-    command = [sys.executable, "-X", "utf8", "-m", "headworks.nodes.certificates"]
+    command = [sys.executable, "-m", "headworks.nodes.certificates"]
     request_json = json.dumps({"task": task, **fields}).encode()
     try:
         process = subprocess.run(

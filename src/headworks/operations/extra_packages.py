@@ -94,9 +94,7 @@ def _missing(python: str, needed: Collection[str]) -> list[str]:
         importlib.invalidate_caches()
         return sorted(extra for extra in needed if not extras.is_installed(extra))
     modules = [module for extra in needed for module in extras.modules_of(extra)]
-    done = subprocess.run(
-        [python, "-I", "-c", _FIND_MISSING, *modules], capture_output=True, text=True, check=False, encoding="utf-8"
-    )
+    done = subprocess.run([python, "-I", "-c", _FIND_MISSING, *modules], capture_output=True, text=True, check=False)
     absent = set(modules if done.returncode else done.stdout.split())
     return sorted(extra for extra in needed if absent.intersection(extras.modules_of(extra)))
 
@@ -121,7 +119,7 @@ def _install(python: str, environment: installer.OwnedEnvironment, missing: Coll
     try:
         done = subprocess.run(
             command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", env=env, cwd="/",
-            umask=0o022, timeout=INSTALL_S_MAX, check=False, encoding="utf-8",
+            umask=0o022, timeout=INSTALL_S_MAX, check=False,
         )  # fmt: skip
         has_failed, output = bool(done.returncode or _missing(python, missing)), done.stderr.splitlines()
     except subprocess.TimeoutExpired:

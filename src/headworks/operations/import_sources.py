@@ -32,7 +32,7 @@ CRONTAB, CRON_FOLDER = Path("/etc/crontab"), Path("/etc/cron.d")
 
 def evaluate_javascript(file: str) -> str:
     """The exports of a JavaScript file, as JSON. This executes the file, so the user must opt in."""
-    with tempfile.NamedTemporaryFile("r", prefix="hw-import-", encoding="utf-8") as result:
+    with tempfile.NamedTemporaryFile("r", prefix="hw-import-") as result:
         command = ["node", "-e", EXPORTED, os.path.abspath(file), result.name]
         try:
             done = subprocess.run(
@@ -42,7 +42,6 @@ def evaluate_javascript(file: str) -> str:
                 errors="replace",
                 timeout=NODEJS_TIMEOUT_S,
                 check=False,
-                encoding="utf-8",
             )
         except FileNotFoundError:
             raise Refused(f"cannot evaluate {file}: `node` is not installed", hint="install Node.js") from None
@@ -68,9 +67,7 @@ def crontabs(report: Callable[[str], None]) -> Iterator[ForeignFile]:
     others = sorted({entry.name for entry in spool.iterdir() if entry.is_file()} - {user}) if spool else []
     for command in (["crontab", "-l"], *(["crontab", "-l", "-u", name] for name in others)):
         try:
-            done = subprocess.run(
-                command, capture_output=True, text=True, errors="replace", check=False, encoding="utf-8"
-            )
+            done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
         except FileNotFoundError:
             report("`crontab` is not installed; reading only the system crontab files")
             break

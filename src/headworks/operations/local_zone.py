@@ -17,7 +17,7 @@ def local_zone() -> str:
     if "/zoneinfo/" in target:
         names.append(target.partition("/zoneinfo/")[2])
     if ZONE_NAME.is_file():
-        names.append(ZONE_NAME.read_text(errors="replace", encoding="utf-8").strip())
+        names.append(ZONE_NAME.read_text(errors="replace").strip())
     names.append(registered_zone())
     return next((name.replace("Etc/UTC", "UTC") for name in names if _exists(name)), "UTC")
 

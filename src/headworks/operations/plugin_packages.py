@@ -123,7 +123,7 @@ def _own_constraint(directory: Path) -> Path:
     with zipfile.ZipFile(wheel, "w") as archive:
         for file, text in files.items():
             archive.writestr(f"{name}.dist-info/{file}", text)
-    constraint.write_text(f"{OWN_PACKAGE} @ {wheel.as_uri()}\n", encoding="utf-8")
+    constraint.write_text(f"{OWN_PACKAGE} @ {wheel.as_uri()}\n")
     return constraint
 
 

@@ -90,7 +90,7 @@ def parts(home: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:
     yield "files.txt", "\n".join(_tree(home))
     for name in (Layout.BOOT_LOG, Layout.SYSTEM_LOG, f"{Layout.SYSTEM_LOG}.1", Layout.BROKER_LOG):
         try:
-            text = (home / name).read_text(errors="replace", encoding="utf-8")
+            text = (home / name).read_text(errors="replace")
         except FileNotFoundError:
             continue
         yield name.removeprefix(f"{Layout.RUNTIME}/") + ".txt", redactor.known(text)[-PART_BYTES_MAX:]
@@ -110,7 +110,7 @@ def _system_info(home: Path) -> dict[str, Any]:
         "home": str(home),
         "processors": os.cpu_count(), "uid": effective_uid(),
         "load": os.getloadavg() if IS_LINUX else (),  # noqa: TID251
-        "memory": Path("/proc/meminfo").read_text(encoding="utf-8").splitlines()[:3] if IS_LINUX else [],
+        "memory": Path("/proc/meminfo").read_text().splitlines()[:3] if IS_LINUX else [],
         "packages": sorted(f"{package.metadata['Name']} {package.version}" for package in distributions()),
     }  # fmt: skip
 

@@ -19,7 +19,7 @@ _start_thread = threading.Thread.start
 
 def name_thread(name: str) -> None:
     """Set the name of the calling thread in /proc, by which its CPU time is attributed."""
-    with suppress(OSError), open("/proc/thread-self/comm", "w", encoding="utf-8") as file:
+    with suppress(OSError), open("/proc/thread-self/comm", "w") as file:
         file.write(name)
 
 

@@ -166,7 +166,7 @@ def _decimal_of_texts(rows: Iterable[CsvRow]) -> str:
 
 def _as_csv(rows: Iterable[CsvRow], stack: ExitStack, *, is_closed: bool = True) -> IO[str]:
     """Unless `is_closed`, the last line has no line end."""
-    text = stack.enter_context(tempfile.TemporaryFile("w+", encoding="utf-8", newline=""))  # noqa: SIM115
+    text = stack.enter_context(tempfile.TemporaryFile("w+", newline=""))  # noqa: SIM115
     writer, line = csv.writer(buffer := io.StringIO(newline=""), lineterminator="\r\n"), 1
     for row in rows:
         writer.writerow(row.cells)

@@ -93,7 +93,7 @@ def import_file(
     for remark in converted.remarks:
         cli.message(str(remark), "yellow")
     if write:
-        with target.open("x", encoding="utf-8") as opened:
+        with target.open("x") as opened:
             opened.write(converted.text)
         sync_tree(target)
         left_out = sum(remark["kind"] == "left out" for remark in remarks)

@@ -277,7 +277,7 @@ def _recipe_packages(names: tuple[str, ...]) -> tuple[list[tuple[str, ...]], lis
     shipped = {path.parent.name: path for path in sorted(SHIPPED.glob(f"*/{RECIPE_FILE}"))}
     if unknown := [name for name in names if name not in shipped]:
         raise NotFound(f"cannot find the recipe {unknown[0]!r}", hint=f"available: {', '.join(shipped)}")
-    sources = [yaml.safe_load(shipped[name].read_text(encoding="utf-8")).get("programs", {}) for name in names]
+    sources = [yaml.safe_load(shipped[name].read_text()).get("programs", {}) for name in names]
     environments = [tuple(source["conda"].split()) for source in sources if "conda" in source]
     return environments, [jar for source in sources for jar in source.get("jars", ())]
 

@@ -54,7 +54,7 @@ def address_of(home: str) -> str:
     path = client_path("names", home)
     if not os.path.isfile(path) or not re.fullmatch(SAVED_NAME, home):
         return ""
-    with open(path, encoding="utf-8", errors="replace") as file:
+    with open(path, errors="replace") as file:
         return file.read().strip()
 
 

@@ -81,5 +81,5 @@ class RemoteCaller:
 
     def forward_port(self, host: str, port: int) -> int:
         """Forward a loopback port of the client to this address, and return that port."""
-        (self.scratch / TUNNEL_FILE).write_text(json.dumps([host, port]), encoding="utf-8")
+        (self.scratch / TUNNEL_FILE).write_text(json.dumps([host, port]))
         return int(self.ask("listen")["port"])

@@ -83,7 +83,7 @@ def next_origin(last: UploadOrigin, by: str, upload: Mapping[str, Any], versions
 def changing(home: Path, app: str, subject: str) -> Iterator[None]:
     """Exclude other remote changes of an app. Raises Conflict if one is in progress."""
     (home / Layout.REMOTE_CHANGES).mkdir(mode=0o700, exist_ok=True)
-    with (home / Layout.REMOTE_CHANGES / f"{app}.lock").open("a", encoding="utf-8") as lock:
+    with (home / Layout.REMOTE_CHANGES / f"{app}.lock").open("a") as lock:
         try:
             lock_file(lock, wait=False)
         except BlockingIOError:

@@ -94,8 +94,8 @@ def _run_command(caller: RemoteCaller, credential: str, hello: dict[str, Any]) -
     signal.signal(signal.SIGINT, signal.default_int_handler)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, _terminate)
-    sys.stdin = os.fdopen(0, encoding="utf-8", errors="surrogateescape", closefd=False)
-    sys.stdout = os.fdopen(1, "w", encoding="utf-8", errors="surrogateescape", closefd=False)
+    sys.stdin = os.fdopen(0, errors="surrogateescape", closefd=False)
+    sys.stdout = os.fdopen(1, "w", errors="surrogateescape", closefd=False)
     for name in hello["variables"].keys() & protocol.TERMINAL_VARIABLES:
         os.environ[name] = re.sub(r"[^\w.+-]", "", str(hello["variables"][name]))[:64]
     (caller.scratch / "files").mkdir(mode=0o700)

@@ -33,7 +33,7 @@ def add_for_linux(archive: tarfile.TarFile, path: Path, name: str, tracked: Trac
     member.mode = 0o755
     if member.isfile() and tracked.mode == GIT_SYMLINK:  # Git wrote the target into a plain file
         member.type = tarfile.SYMTYPE
-        member.linkname = path.read_text(encoding="utf-8", errors="replace")
+        member.linkname = path.read_text(errors="replace")
         member.size = 0
     if not member.isfile():
         member.linkname = member.linkname.replace("\\", "/")

@@ -231,16 +231,14 @@ def _limit_max(name: str) -> float:
     maximum = math.inf if hard == -1 or _may_raise_limits() else hard
     if name == "nofile":  # the kernel's cap applies to every user
         with suppress(OSError, ValueError):
-            maximum = min(maximum, int(Path("/proc/sys/fs/nr_open").read_text(encoding="utf-8")))
+            maximum = min(maximum, int(Path("/proc/sys/fs/nr_open").read_text()))
     return maximum
 
 
 def _may_raise_limits() -> bool:
     """Whether this process has CAP_SYS_RESOURCE."""
     with suppress(OSError, ValueError):
-        capabilities = re.search(
-            r"^CapEff:\s*([0-9a-f]+)$", Path("/proc/self/status").read_text(encoding="utf-8"), re.MULTILINE
-        )
+        capabilities = re.search(r"^CapEff:\s*([0-9a-f]+)$", Path("/proc/self/status").read_text(), re.MULTILINE)
         return capabilities is not None and bool(int(capabilities[1], 16) >> CAP_SYS_RESOURCE & 1)
     return effective_uid() == 0
 

@@ -148,7 +148,7 @@ def _check(text: str, report: Report) -> None:
     """Validate the output to catch invalid expressions, invalid time zones and cycles."""
     with tempfile.TemporaryDirectory(prefix="hw-import-") as directory:
         path = os.path.join(directory, FILE_NAME)
-        Path(path).write_text(text, encoding="utf-8")
+        Path(path).write_text(text)
         try:
             load(path, checks=Checks(environment=dict.fromkeys(_ENVIRONMENT.findall(text), "1")))
         except ConfigError as error:

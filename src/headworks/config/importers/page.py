@@ -28,4 +28,4 @@ def page() -> str:
 
 
 if __name__ == "__main__":
-    Path(sys.argv[1], PAGE_FILE).write_text(page(), encoding="utf-8")
+    Path(sys.argv[1], PAGE_FILE).write_text(page())

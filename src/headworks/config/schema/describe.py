@@ -525,7 +525,7 @@ def write(directory: Path) -> None:
     for name, text in generated().items():
         path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text, encoding="utf-8")
+        path.write_text(text)
 
 
 if __name__ == "__main__":

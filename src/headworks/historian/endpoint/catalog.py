@@ -26,7 +26,7 @@ class SystemCatalog:
     """The two functions are only called for a query that needs their results."""
 
     def __init__(self, table_names: Callable[[], list[TableName]], columns_of: Callable[[TableName], Columns]) -> None:
-        script = files(__package__).joinpath("catalog.sql").read_text(encoding="utf-8")
+        script = files(__package__).joinpath("catalog.sql").read_text()
         self._definitions = {match[1]: match[0] for match in _DEFINITION.finditer(script)}
         self._table_names = table_names
         self._columns_of = columns_of

@@ -141,7 +141,7 @@ class Pool:
     """Jobs wait for a worker in the order of their arrival."""
 
     def __init__(self, home: Path, scratch: Path) -> None:
-        self._command = (sys.executable, "-X", "utf8", "-P", "-m", "headworks.historian.endpoint.worker", str(home))
+        self._command = (sys.executable, "-P", "-m", "headworks.historian.endpoint.worker", str(home))
         self._slots = asyncio.Semaphore(WORKERS)
         self._idle: list[_Worker] = []
         self.scratch = scratch

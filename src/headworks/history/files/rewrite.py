@@ -82,7 +82,7 @@ class Rewrite:
         paths = {name: self.committed / name for name in sorted(os.listdir(self.committed))}
         listing = paths.pop(SUPERSEDED, None)
         added = {name if name.startswith(".") else f"{name}.parquet": path for name, path in paths.items()}
-        return added, set(listing.read_text(encoding="utf-8").splitlines() if listing else ())
+        return added, set(listing.read_text().splitlines() if listing else ())
 
     def _apply(self) -> None:
         """New rows appear before old ones vanish."""

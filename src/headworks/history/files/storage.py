@@ -113,7 +113,7 @@ class DirectoryStorage:
 
     def claim(self, writer: str) -> Claim:
         path = self.directory / f".{self.prefix}{writer}.claim"
-        return Slot(path.name, path.read_text(errors="replace", encoding="utf-8") if path.exists() else "", {}).claim
+        return Slot(path.name, path.read_text(errors="replace") if path.exists() else "", {}).claim
 
     def read_index(self) -> bytes:
         with suppress(OSError):

@@ -133,7 +133,7 @@ def _ssh_keygen(archive: Path, *args: str) -> str:
     try:
         with archive.open("rb") as file:
             result = subprocess.run(
-                ["ssh-keygen", "-Y", *args], stdin=file, capture_output=True, text=True, check=False, encoding="utf-8"
+                ["ssh-keygen", "-Y", *args], stdin=file, capture_output=True, text=True, check=False
             )
     except FileNotFoundError:
         hint = "install the OpenSSH client, or remove the file `allowed_signers`"

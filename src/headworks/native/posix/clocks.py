@@ -23,7 +23,7 @@ def boot_id() -> str:
         if libc.sysctlbyname(b"kern.bootsessionuuid", value, ctypes.byref(size), None, ctypes.c_size_t(0)):
             raise OSError(ctypes.get_errno(), "cannot read kern.bootsessionuuid")
         return value.value.decode().lower()
-    with open("/proc/sys/kernel/random/boot_id", encoding="utf-8") as file:
+    with open("/proc/sys/kernel/random/boot_id") as file:
         return file.read().strip()
 
 

@@ -168,7 +168,7 @@ def _imported_modules(text: str) -> Iterator[str]:
 def boot_copy(platform: CheckedPlatform) -> Iterator[Problem]:
     """The boot process's code is complete"""
     copy = platform.home / Layout.BOOT_CODE
-    sources = {path.name: path.read_text("utf-8") for path in copy.glob("*.py")} if copy.is_dir() else {}
+    sources = {path.name: path.read_text() for path in copy.glob("*.py")} if copy.is_dir() else {}
     imported = {f"{name}.py" for text in sources.values() for name in _imported_modules(text)}
     missing = (imported | {"__init__.py", "__main__.py"}) - sources.keys()  # another version may have other modules
     if empty := sorted(name for name, text in sources.items() if not text):
@@ -267,7 +267,7 @@ def _mode(path: Path) -> int:
 
 def _settings(platform: CheckedPlatform) -> dict[str, Any]:
     try:
-        data = json.loads((platform.home / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))
+        data = json.loads((platform.home / Layout.BOOT_SETTINGS).read_text())
     except OSError, ValueError:
         return {}
     return data if isinstance(data, dict) else {}

@@ -39,7 +39,7 @@ def boot_left(platform: CheckedPlatform) -> Iterator[Problem]:
 
 def boot_version(platform: CheckedPlatform) -> Iterator[Problem]:
     """The boot process is up to date"""
-    text = (installed_boot() / "__init__.py").read_text("utf-8")
+    text = (installed_boot() / "__init__.py").read_text()
     version = platform.hello and platform.hello["version"]
     if version and f'VERSION = "{version}"' not in text:
         yield Problem(

@@ -192,7 +192,7 @@ def _interpreter_dir() -> str:
 def _path(platform: CheckedPlatform) -> str:
     """The PATH of the user who started the platform."""
     with suppress(OSError, ValueError, KeyError):
-        settings = json.loads((platform.home / Layout.BOOT_SETTINGS).read_text(encoding="utf-8"))
+        settings = json.loads((platform.home / Layout.BOOT_SETTINGS).read_text())
         return user_path(settings["system"]["env"]["PATH"])
     return user_path("")
 

@@ -209,7 +209,7 @@ def _try_out(
 
 def _load(text: str, directory: Path, home: Path) -> Loaded:
     """The user has not seen the file, so errors are reported without their location in it."""
-    (directory / FILE_NAME).write_text(text, encoding="utf-8")
+    (directory / FILE_NAME).write_text(text)
     try:
         return load(directory, checks=Checks(environment=dict(os.environ), home=str(home)))
     except ConfigError as error:

@@ -168,7 +168,7 @@ def _checkout(home: Path, commit: str) -> Iterator[Path]:
 @contextmanager
 def _push_lock() -> Iterator[None]:
     """Keep other pushes from deploying between the branch check and the release's registration."""
-    with open("headworks.lock", "w", encoding="utf-8") as file:
+    with open("headworks.lock", "w") as file:
         lock_file(file)
         yield
 

@@ -52,7 +52,7 @@ def own_notes(home: Path, running_version: str) -> str:
 def notes_of(python: str, home: Path, running_version: str) -> str:
     """The notes of the version that is installed for `python`. Versions before 0.4.0 have none."""
     argv = [python, "-I", "-X", "utf8", "-m", __name__, str(home), running_version]
-    result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", check=False)
+    result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     return result.stdout
 
 

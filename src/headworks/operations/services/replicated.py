@@ -222,7 +222,7 @@ def _require_definition(client: Client, name: str) -> Definition:
 def _load(client: Client, name: str, settings: str, **checks: Any) -> Definition:
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory, "platform.yaml")
-        file.write_text(f"platform: cluster\nservices:\n  {json.dumps(name)}: {settings}\n", encoding="utf-8")
+        file.write_text(f"platform: cluster\nservices:\n  {json.dumps(name)}: {settings}\n")
         try:
             return load(file, checks=replace(Checks.here(client.home), **checks)).provisioning.replicated[name]
         except ConfigError as error:

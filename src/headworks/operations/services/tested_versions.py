@@ -14,7 +14,7 @@ NOT_DOWNGRADABLE = frozenset({"mosquitto", "prometheus", "redis-server", "valkey
 
 def read_versions() -> dict[str, str]:
     """The tested version by conda package."""
-    lines = VERSIONS_FILE.read_text(encoding="utf-8").splitlines()
+    lines = VERSIONS_FILE.read_text().splitlines()
     return dict(line.split("==") for line in lines if not line.startswith("#"))
 
 

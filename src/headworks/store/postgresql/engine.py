@@ -93,7 +93,7 @@ class Postgresql:
                 message = f"cannot use {connections.name}: the encoding {encoding} is not supported"
                 raise Refused(message, hint="createdb --encoding=UTF8 --template=template0")
             if not has_schema:
-                await connections.run(TABLES.read_text(encoding="utf-8"))
+                await connections.run(TABLES.read_text())
             ((format,),) = await connections.ask("SELECT format FROM headworks.meta")
             if format > FORMAT:
                 message = (

@@ -531,7 +531,7 @@ class Log:
     def _reserve_producer_ids(self) -> range:
         path = self._metadata / IDS_NAME
         try:
-            start = int(path.read_text(encoding="utf-8"))
+            start = int(path.read_text())
         except FileNotFoundError, ValueError:  # new or lost; a reused id would make records look like duplicates
             used = any(base_offsets(directory) for directory in self._data.iterdir())
             start = 1 << 40 | uuid4().int >> 88 if used else 0

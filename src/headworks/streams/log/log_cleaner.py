@@ -194,7 +194,7 @@ def finish_replacement(directory: Path) -> None:
     plan = directory / PLAN_NAME
     if plan.exists():
         try:
-            groups = [[int(base) for base in group] for group in json.loads(plan.read_text(encoding="utf-8"))]
+            groups = [[int(base) for base in group] for group in json.loads(plan.read_text())]
         except (ValueError, TypeError) as error:
             raise Refused(f"cannot read {plan}: {error}", hint="restore it from a backup", file=str(plan)) from error
         remove_files(directory / STATE_NAME)  # it describes segments and markers that are being removed

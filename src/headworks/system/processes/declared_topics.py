@@ -72,7 +72,7 @@ def keep_schemas(home: Path, topics: Mapping[str, TopicSpec]) -> None:
 def _stored_schema(file: Path) -> str:
     """Return an applied schema; empty if the file is missing or corrupt."""
     try:
-        text = file.read_text("utf-8")
+        text = file.read_text()
         return text if isinstance(json.loads(text), dict) else ""
     except FileNotFoundError, ValueError:
         return ""

@@ -280,7 +280,7 @@ def _tty_prefix(user: str | None) -> list[str]:
     if user and closed_to(user, os.path.dirname(python)):
         python = MACHINE_PYTHON
     if user and closed_to(user, os.path.dirname(code[0])):
-        code = ["-c", Path(code[0]).read_text(encoding="utf-8")]
+        code = ["-c", Path(code[0]).read_text()]
     return [python, "-I", "-S", "-X", "utf8", *code]
 
 

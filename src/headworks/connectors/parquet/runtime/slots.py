@@ -51,7 +51,7 @@ class ParquetSlots:
 
     def _claim_text(self, key: str) -> str:
         with suppress(FileNotFoundError):
-            return self._claim_path(key).read_text(errors="replace", encoding="utf-8")
+            return self._claim_path(key).read_text(errors="replace")
         return ""
 
     def swap_claim(self, key: str, expected: str, text: str) -> bool:

@@ -128,10 +128,10 @@ def _may_have_gaps(home: Path, directory: Path) -> bool:
     """Whether compaction may have left gaps in the offsets, under current or former settings."""
     try:
         metadata = json.loads(
-            path_of_topic(home / Layout.TOPIC_SETTINGS, directory.name.rpartition("-")[0]).read_text(encoding="utf-8")
+            path_of_topic(home / Layout.TOPIC_SETTINGS, directory.name.rpartition("-")[0]).read_text()
         )
         if "compact" in str(metadata["configs"].get("cleanup.policy")):
             return True
-        return int(json.loads((directory / STATE_NAME).read_text(encoding="utf-8"))["cleaned_to"]) > 0
+        return int(json.loads((directory / STATE_NAME).read_text())["cleaned_to"]) > 0
     except OSError, ValueError, KeyError, TypeError, AttributeError:
         return True  # unknown

@@ -55,7 +55,7 @@ async def output(context: ApiContext, http: Http) -> StreamingResponse:
 
 async def _sent(context: ApiContext, task: StreamTask) -> AsyncIterator[bytes]:
     """Relay the subprocess's frames until it exits, the client disconnects, or a new secret requires a restart."""
-    command = [sys.executable, "-X", "utf8", "-m", "headworks.host.output.stream"]
+    command = [sys.executable, "-m", "headworks.host.output.stream"]
     process = await asyncio.create_subprocess_exec(
         *command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, limit=PART_BYTES
     )
