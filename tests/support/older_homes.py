@@ -1,13 +1,17 @@
 """Unpacks the homes that released versions wrote. Each directory of `homes/` is named after its commit."""
 
 import json
+import shutil
 import tarfile
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from headworks.client import Client
 from headworks.streams.address import read
 from support.cli import Site
 from support.ports import free_port
+from support.stages import values
 from support.waiting import wait_for
 
 HOMES = Path(__file__).parent / "homes"
@@ -17,6 +21,13 @@ def unpack(commit: str, here: Site) -> None:
     with tarfile.open(HOMES / commit / "home.tar.xz") as packed:
         packed.extraction_filter = lambda member, _: member  # homes have FIFOs; Debian 12's Python has no `filter`
         packed.extractall(here.root)
+    use_free_port(here.home)
+
+
+def restore_backup(here: Site) -> None:
+    """Replace the unpacked home with the backup that came with it."""
+    shutil.rmtree(here.home)
+    here.hw("restore", str(here.root / "backup.tar.gz")).good()
     use_free_port(here.home)
 
 
@@ -43,3 +54,22 @@ def assert_kept(old: Any, new: Any) -> None:
 
 def broker(here: Site) -> str:
     return str(wait_for(lambda: read(here.home), "the broker's address"))
+
+
+def response(here: Site, *arguments: str) -> Any:
+    return here.hw(*arguments, "--json", env={"TZ": "UTC"}).good().json
+
+
+def assert_responses_kept(here: Site, expected: Mapping[str, Any]) -> None:
+    """Compare the topics, API responses and command outputs of an `expected.json` with the running platform's."""
+    for topic, records in expected["topics"].items():
+        assert_kept(records, values(broker(here), topic))
+    for path, released in expected["requests"].items():
+        assert_kept(released, Client(here.home).call("GET", path))
+    for command in expected["commands"]:
+        assert_kept(command["result"], response(here, *command["arguments"]))
+
+
+def stored_units(here: Site) -> dict[str, Any]:
+    """The specs of the platform's and the deployed apps' units, by full name."""
+    return dict(Client(here.home).call("GET", "/v1/config?all=1")["spec"]["units"])
