@@ -1,6 +1,7 @@
 """Periodic background work: retention, compaction, group expiry, journal discovery and problem reports.
 
-Compaction rewrites whole segments, so it runs in a thread; only its last step runs in the event loop.
+Compaction rewrites whole segments, so it runs in a thread; only its last step runs in the event loop. Closing the log
+stops that thread.
 
 Read next: `log/retention.py` and `log/compaction_jobs.py` for the work on each partition.
 """
@@ -9,6 +10,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 
 from headworks.errors import Error, Unavailable
@@ -17,6 +19,7 @@ from headworks.streams.broker.problem_reports import ProblemReports, SharedKey
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.log.compaction_jobs import MaintenanceJob
 from headworks.streams.log.log import Log
+from headworks.streams.log.log_cleaner import JobCancelled
 
 EVERY_MS, BETWEEN_MS = 5000, 250  # between rounds, and within one when there are many partitions
 SWITCH_S = 0.0001  # bounds the loop's wait for the GIL after each system call; the default 5 ms adds up to 70
@@ -30,12 +33,14 @@ class Maintenance:
         self.after_retention: list[Callable[[Moment], None]] = []  # once all partitions were visited
         self._finished_runs: deque[MaintenanceJob] = deque()
         self._thread: threading.Thread | None = None
+        self._thread_jobs: list[MaintenanceJob] = []
         self.shortages: list[Callable[[], str]] = [lambda: log.shortage]  # each returns the missing resource, if any
         self.listener_problems: Callable[[], list[str]] = list
         self.rejected_clients: Callable[[], list[str]] = list
         self.shared_keys: Callable[[], list[SharedKey]] = list
         self._reports = ProblemReports(log.home)
         loop.on_wake.append(self._finish_jobs)
+        log.before_close.append(self._stop_thread)
         self._schedule(BETWEEN_MS)  # detect damage soon after startup
 
     def _schedule(self, after_ms: int) -> None:
@@ -64,6 +69,14 @@ class Maintenance:
                     self._attempt(job.finish)
                 raise Unavailable(f"cannot run topic maintenance: {error}") from error
             self._thread = thread
+            self._thread_jobs = jobs
+
+    def _stop_thread(self) -> None:
+        """Once the log's lock is released, a running job could overwrite the files of the next broker's jobs."""
+        if self._thread is not None:
+            for job in self._thread_jobs:
+                job.cancel()
+            self._thread.join()
 
     def _report(self) -> None:
         damaged = [f"{name}: {error.message}" for name, error in sorted(self._log.undescribed.items())]
@@ -77,10 +90,11 @@ class Maintenance:
         usual_s = sys.getswitchinterval()
         sys.setswitchinterval(SWITCH_S)
         try:
-            for job in jobs:
-                self._attempt(partial(job.run, gently=True))
-                self._finished_runs.append(job)
-                self._loop.wake()
+            with suppress(JobCancelled):
+                for job in jobs:
+                    self._attempt(partial(job.run, gently=True))
+                    self._finished_runs.append(job)
+                    self._loop.wake()
         finally:
             sys.setswitchinterval(usual_s)
 
@@ -89,6 +103,7 @@ class Maintenance:
             self._attempt(self._finished_runs.popleft().finish)
         if self._thread and not self._thread.is_alive():
             self._thread = None
+            self._thread_jobs = []
 
     @staticmethod
     def _attempt(work: Callable[[], object]) -> None:

@@ -29,6 +29,9 @@ class MaintenanceJob(Protocol):
     def run(self, *, gently: bool = False) -> None:
         """Do the slow part, in any thread. `gently` yields to other threads, which serve clients."""
 
+    def cancel(self) -> None:
+        """Make `run` raise `JobCancelled` soon, unless it is almost done. Thread-safe."""
+
     def finish(self) -> int:
         """Complete the job in the thread that owns the log, even if `run` raised. Return the bytes reclaimed."""
 
@@ -48,6 +51,10 @@ class CompactionJob:
             base = int(Path(error.detail["file"]).stem)
             self.partition.damage[base] = error  # without this, every retry would reread the whole log
             raise
+
+    def cancel(self) -> None:
+        """End `run` at the next batch."""
+        self.cleaning.is_cancelled = True
 
     def finish(self) -> int:
         """Install the output of `run` and return the bytes reclaimed. Must be called even if `run` raised."""

@@ -84,6 +84,7 @@ class Log:
         self.guard: Guard | None = None  # the permissions of the current client
         self.readers = NO_READERS
         self.on_roll: Call = lambda: None  # called when a full segment has been synced
+        self.before_close: list[Call] = []  # stops the threads that run the jobs of `maintain`
         self._low_bytes = disk_space(self._data).low_bytes
         self._producer_ids = range(0)  # reserved but not yet assigned
         self._broken = ""
@@ -166,6 +167,8 @@ class Log:
 
     def close(self) -> None:
         """Sync and release the lock. A log that is never closed (kill -9) is recovered when next opened."""
+        for stop in self.before_close:
+            stop()
         self._sync_threads.close()
         try:
             for partition in self._partitions.values():
@@ -426,7 +429,7 @@ class Log:
         """Apply retention to the next few partitions, and return their due jobs. Call it every second.
 
         Call each job's `run` in any thread, then `finish` in the owner's, even if `run` raised. `now` adds the history
-        of the clock to `now_ms`.
+        of the clock to `now_ms`. No job may run after `close`; see `before_close`.
         """
         now = now or Moment.at(now_ms / 1000)
         if not self._due:

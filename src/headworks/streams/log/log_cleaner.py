@@ -34,6 +34,10 @@ WORK_S, REST_S = 0.0002, 0.002
 _OFFSETS_MAX = 2**31 - 1
 
 
+class JobCancelled(Exception):
+    """Ends a compaction or repair early. Its unfinished files are removed when the partition is next opened."""
+
+
 class CleanableSegment(NamedTuple):
     """A finished segment that is eligible for compaction."""
 
@@ -62,6 +66,7 @@ class LogCleaner(Struct):
     removed_bytes: int = 0
     done: bool = False
     rests: bool = False
+    is_cancelled: bool = False  # set by another thread
 
     def run(self, *, gently: bool = False) -> None:
         """Write compacted copies of the segments. Slow, and invisible to readers.
@@ -78,10 +83,12 @@ class LogCleaner(Struct):
         self.done = True
 
     def _batches(self, part: CleanableSegment) -> Iterator[tuple[BatchHeader, bytes]]:
-        """Yield the batches of a segment. Raises `Corrupt`."""
+        """Yield the batches of a segment. Raises `Corrupt` or `JobCancelled`."""
         rest_at = time.perf_counter() + WORK_S
         with open(path_of(self.folder, part.base), "rb", buffering=0, opener=open_descriptor) as file:
             for batch in scan(reading(file.fileno()), 0, part.base):
+                if self.is_cancelled:
+                    raise JobCancelled
                 if isinstance(batch, DamagedBatch):
                     raise damage_error(path_of(self.folder, part.base), batch)
                 yield batch.header, batch.data

@@ -1,5 +1,8 @@
 """The event loop of the broker's server."""
 
+import os
+from pathlib import Path
+
 from headworks.streams.broker.server.event_loop import EventLoop
 
 
@@ -24,3 +27,17 @@ def test_blocking_callbacks_run_last_in_an_iteration() -> None:
     loop.turn()
     loop.close()
     assert done == ["answer", "answer after the first sync", "second sync"]
+
+
+def test_a_late_wakeup_does_not_write_to_a_reused_descriptor(tmp_path: Path) -> None:
+    """The threads for TLS and password checks may outlive the loop."""
+    loop = EventLoop()
+    number = loop._wakeup.fileno()
+    with (tmp_path / "segment").open("wb") as file:
+        loop.close()
+        os.dup2(file.fileno(), number)
+        try:
+            loop.wake()
+        finally:
+            os.close(number)
+    assert (tmp_path / "segment").read_bytes() == b""

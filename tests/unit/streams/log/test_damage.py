@@ -7,6 +7,7 @@ import pytest
 
 from headworks.errors import Corrupt
 from headworks.streams.log.log import Log
+from headworks.streams.log.log_cleaner import JobCancelled
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record, read_header, unpack
 from headworks.streams.log.recovery.damage_search import check_topics, find_damage
@@ -141,6 +142,11 @@ def test_abandoned_records_are_skipped_and_the_rest_are_kept(tmp_path: Path) -> 
         gone |= {*range(int(files[number].stem), int(files[number + 1].stem))}
     assert len(check_topics(tmp_path, lambda: False).damaged) == 5
     (folder / REQUEST_NAME).touch()
+    with Log.open(tmp_path) as log:  # a broker that stops leaves the repair to the next one
+        (work,) = log.maintain(NOW_MS)
+        work.cancel()
+        with pytest.raises(JobCancelled):
+            work.run()
     with Log.open(tmp_path) as log:
         (work,) = log.maintain(NOW_MS)
         work.run()

@@ -13,7 +13,7 @@ from headworks.streams.log import log_cleaner
 from headworks.streams.log.committed_reader import CommittedReader
 from headworks.streams.log.compaction_jobs import CompactionJob, due_compaction
 from headworks.streams.log.log import Log
-from headworks.streams.log.log_cleaner import MERGED
+from headworks.streams.log.log_cleaner import MERGED, JobCancelled
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record
@@ -391,6 +391,28 @@ def test_producer_state_survives_a_crash_and_record_expiry(tmp_path: Path) -> No
         log._sync_threads.close()
         partition.abandon()
         os.close(log._lock_fd)
+
+
+def test_a_cancelled_compaction_changes_no_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_replacement = log_cleaner.write_replacement
+
+    def write_and_cancel(directory: Path, base: int, batches: Iterator[bytes]) -> tuple[int, int]:
+        written = write_replacement(directory, base, batches)
+        job.cancel()
+        return written
+
+    monkeypatch.setattr(log_cleaner, "write_replacement", write_and_cancel)
+    with Log.open(tmp_path) as log:
+        partition = new(log, COMPACT)
+        fill(partition, 100)
+        records = everything(partition)
+        job = job_of(partition)
+        with pytest.raises(JobCancelled):
+            job.run()
+        assert list(partition.folder.glob(f"*{MERGED}"))
+    with Log.open(tmp_path) as log:
+        assert everything(log.partition("t")) == records
+        assert not list(partition.folder.glob(f"*{MERGED}"))
 
 
 @pytest.mark.parametrize(

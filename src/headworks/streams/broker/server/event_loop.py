@@ -7,7 +7,7 @@ On Linux it uses epoll directly, which saves a third of the time per event compa
     loop.at(due_ms, call)           call() once at that time of `now_ms`; the result's `cancel()` prevents it
     loop.soon(call)                 call() once at the end of this turn
     loop.last(call)                 likewise, but after all `soon` calls, so that blocking work delays no response
-    loop.wake()                     from any thread: run the `on_wake` callbacks
+    loop.wake()                     from any thread: run the `on_wake` callbacks, unless the loop is closed
     loop.call(call)                 from any thread: call() once in the loop's own thread
 
 Used by `server.py`.
@@ -15,6 +15,7 @@ Used by `server.py`.
 
 import heapq
 import itertools
+import threading
 import time
 from collections import deque
 from collections.abc import Callable
@@ -51,6 +52,8 @@ class EventLoop:
         self._last: deque[Call] = deque()
         self._threadsafe_calls: deque[Call] = deque()  # by other threads
         self._wakeup = Wakeup()
+        self._wakeup_lock = threading.RLock()  # reentrant, because signal handlers call `wake`
+        self._is_closed = False
         self.on_wake: list[Call] = []
         self.stopping = False
         self.watch(self._wakeup.fileno(), READ, self._on_wakeup)
@@ -89,7 +92,9 @@ class EventLoop:
         self._last.append(call)
 
     def wake(self) -> None:
-        self._wakeup.set()
+        with self._wakeup_lock:
+            if not self._is_closed:  # the descriptor's number may belong to another file by now
+                self._wakeup.set()
 
     def call(self, call: Call) -> None:
         """Schedule a callback in the loop's thread. Thread-safe."""
@@ -148,4 +153,6 @@ class EventLoop:
 
     def close(self) -> None:
         self._poller.close()
-        self._wakeup.close()
+        with self._wakeup_lock:
+            self._is_closed = True
+            self._wakeup.close()

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from headworks.streams.log.compaction import rewrite_batch
-from headworks.streams.log.log_cleaner import replace_segments, write_replacement
+from headworks.streams.log.log_cleaner import JobCancelled, replace_segments, write_replacement
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import BatchHeader
@@ -35,12 +35,15 @@ class RepairJob:
         self._gaps = partition.settings.compact or partition.state.cleaned_to > 0
         self._fresh: list[int] = []
         self._done = False
+        self._is_cancelled = False
 
     def run(self, *, gently: bool = False) -> None:
         """Verify all segments and rewrite the corrupt ones. Ignores `gently`, because readers are waiting."""
         directory = self.partition.folder
         with Reader(directory) as reader:
             for base, end in self._segments:
+                if self._is_cancelled:
+                    raise JobCancelled
                 if not path_of(directory, base).exists():
                     write_replacement(directory, base, [self._empty(base, end)])
                 elif reader.check_segment(base, gaps=self._gaps)[1]:
@@ -49,6 +52,10 @@ class RepairJob:
                     continue
                 self._fresh.append(base)
         self._done = True
+
+    def cancel(self) -> None:
+        """End `run` at the next segment. The request remains, so the next broker repeats the repair."""
+        self._is_cancelled = True
 
     def _left(self, base: int, end: int) -> Iterator[bytes]:
         offset = base
