@@ -16,11 +16,13 @@ import signal
 import sys
 import threading
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 from typing import Any
 
+from headworks.errors import Refused
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import START, Move
 from headworks.streams.log.record_batch import Record
@@ -50,8 +52,19 @@ LARGE_EVERY, LARGE_BYTES = 25, 40_000  # these commits bypass the redo log
 
 
 def read_partition(client: EmbeddedClient, topic: str, number: int) -> list[bytes]:
-    topic_partition, values = (topic, number), list[bytes]()
-    offset = client.offsets([topic_partition], START)[topic_partition]
+    """Starts again if retention has deleted a segment meanwhile, which may be due as soon as the broker starts."""
+    topic_partition = (topic, number)
+    while True:
+        start = client.offsets([topic_partition], START)
+        try:
+            return read_from(client, topic_partition, start[topic_partition])
+        except Refused:
+            if client.offsets([topic_partition], START) == start:
+                raise
+
+
+def read_from(client: EmbeddedClient, topic_partition: tuple[str, int], offset: int) -> list[bytes]:
+    values: list[bytes] = []
     while batches := [batch for batch in client.fetch({topic_partition: offset}) if batch.following > offset]:
         values += [record.value for batch in batches for record in batch.records]
         offset = batches[-1].following
@@ -164,19 +177,28 @@ def speed_up() -> None:
     redo_log.SIZE_BYTES_MAX = 2 * redo_log.SIZE_BYTES_MIN
 
 
-def fail(failure: threading.ExceptHookArgs) -> None:
-    traceback.print_exception(failure.exc_value)
+def fail(error: BaseException | None) -> None:
+    traceback.print_exception(error)
     os._exit(1)
 
 
+@contextmanager
+def failing_at_once() -> Iterator[None]:
+    """Stopping the broker first would fail the writers, and their errors would hide this one."""
+    try:
+        yield
+    except Exception as error:
+        fail(error)
+
+
 def main(home: str, acks: str, point: str = "", seed: str = "0") -> None:
-    threading.excepthook = fail
+    threading.excepthook = lambda failure: fail(failure.exc_value)
     chance = random.Random(seed)
     if point:
         speed_up()
     if point == "replay":
         die_in(point, chance)
-    with Inside(Path(home)) as inside:
+    with Inside(Path(home)) as inside, failing_at_once():
         workload = Workload(inside, Path(acks))
         if not point:
             return

@@ -14,11 +14,14 @@ import pytest
 
 from headworks.foundation import files
 from headworks.home import Layout
+from headworks.streams.log.record_batch import Record
 from headworks.streams.log.redo_format import decode
 from headworks.streams.log.segment import path_of
 from support import platform_versions
-from support.commit_workload import POINTS, SUSPENDED
+from support.commit_workload import POINTS, SUSPENDED, read_partition
+from support.inside import Inside
 from support.power_cuts import Machine, machine
+from support.racing_deletion import delete_before_next_fetch
 from support.sizes import FIRST_SEED, size
 
 CUTS = size("REDO_CUTS", 1)  # in each of the points
@@ -69,6 +72,15 @@ def test_power_cuts_lose_and_repeat_nothing(box: Machine) -> None:
                 files.sync(path)
         box.power_cycle(journal=chance.random() < 0.5)
     run_workload(box)
+
+
+def test_the_verification_tolerates_concurrent_retention(tmp_path: Path) -> None:
+    with Inside(tmp_path) as inside, inside.cluster() as client:
+        client.create_topic("trimmed", 1, {})
+        for value in (b"0", b"1", b"2"):
+            client.producer().append("trimmed", [Record(None, value)], 0)
+        delete_before_next_fetch(client, ("trimmed", 0), 1)
+        assert read_partition(client, "trimmed", 0) == [b"1", b"2"]
 
 
 def test_a_backup_after_a_power_cut_is_complete_without_the_redo_log(box: Machine) -> None:
