@@ -2,6 +2,7 @@
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from itertools import chain
 
 import msgspec
@@ -11,6 +12,7 @@ from headworks.errors import Refused, Unavailable
 from headworks.model.specs import TopicSpec
 from headworks.streams.client.dead_letters import is_copy
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.client.offset_ranges import fetch_retained
 from headworks.streams.client.topic_lookup import partitions_of
 from headworks.streams.log.record_batch import Record
 
@@ -30,14 +32,19 @@ def parse_headers(texts: Iterable[str]) -> tuple[tuple[str, bytes], ...]:
 def follow_records(
     cluster: KafkaClient, offsets: dict[TopicPartition, int], ends: Mapping[TopicPartition, int] | None
 ) -> Iterator[tuple[int, Record]]:
-    """Yield records from `offsets`, which is advanced in place, up to `ends` or indefinitely."""
+    """Yield records from `offsets`, which is advanced in place, up to `ends` or indefinitely.
+
+    A partition begins later if its first records have just been deleted. Raises `Refused` instead of leaving a gap.
+    """
+    begun: set[TopicPartition] = set()
     while ends is None or any(offsets[partition] < ends[partition] for partition in offsets):
         unread = (
             offsets if ends is None else {partition: at for partition, at in offsets.items() if at < ends[partition]}
         )
-        batches = cluster.persist(lambda unread=unread: list(cluster.fetch(unread, WAIT_MS)))  # type: ignore[misc]
+        batches = cluster.persist(partial(fetch_retained, cluster, unread, WAIT_MS, without_gap=begun))
         for batch in batches:
             partition = (batch.topic, batch.partition)
+            begun.add(partition)
             for record in batch.records:
                 if record.offset >= offsets[partition] and (ends is None or record.offset < ends[partition]):
                     yield batch.partition, record

@@ -39,6 +39,7 @@ from headworks.stage.transforms.stateful import StatefulDelivery
 from headworks.stage.transforms.transform import Result
 from headworks.streams.client.group_offsets import offsets_at
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.client.offset_ranges import fetch_retained
 from headworks.streams.log.record_batch import Record
 from headworks.unit.calls import variable
 
@@ -56,7 +57,7 @@ def offsets_of_arrival(client: KafkaClient, topic: str, since_ms: int) -> dict[T
     offsets = dict(offsets_at(client, topic, since_ms, None))
     for partition, start in client.offsets(list(offsets), START).items():
         at = max(start, offsets[partition] - SLOW_OFFSETS_MAX)
-        while at < offsets[partition] and (batches := list(client.fetch({partition: at}))):
+        while at < offsets[partition] and (batches := fetch_retained(client, {partition: at})):
             records = (record for batch in batches for record in batch.records)
             recent = (record.offset for record in records if (arrival_ms_of(record) or 0) >= since_ms)
             offsets[partition] = min(offsets[partition], next(recent, offsets[partition]))

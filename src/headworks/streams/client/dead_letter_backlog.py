@@ -6,6 +6,7 @@ from collections.abc import Container, Sequence
 from headworks.streams.client import group_offsets
 from headworks.streams.client.dead_letters import DEAD, DEAD_HEADER
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.client.offset_ranges import fetch_retained
 from headworks.streams.declared_readers import REDRIVE_GROUP
 from headworks.streams.log.record_batch import header_text
 
@@ -49,7 +50,7 @@ def _distinct(cluster: KafkaClient, partition: TopicPartition, start: int, end: 
     """A record has one dead letter for each target or group that failed. A large backlog is not read to tell."""
     if not 1 < end - start <= COMPARED_MAX:
         return end - start
-    letters = [record for batch in cluster.fetch({partition: start}) for record in batch.records]
+    letters = [record for batch in fetch_retained(cluster, {partition: start}) for record in batch.records]
     groups = defaultdict[object, Counter[str]](Counter)
     for letter in [letter for letter in letters if start <= letter.offset < end]:
         origin = (header_text(letter, f"{DEAD_HEADER}partition"), header_text(letter, f"{DEAD_HEADER}offset"))

@@ -8,11 +8,13 @@ import heapq
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import islice
 
 from msgspec import Struct
 
 from headworks.streams.client.interface import KafkaClient, TopicPartition
+from headworks.streams.client.offset_ranges import fetch_retained
 from headworks.streams.log.record_batch import Record
 
 SEARCH_S = 2.0
@@ -65,7 +67,7 @@ class Search(Struct):
     def _read(self, client: KafkaClient, partition: TopicPartition, start: int, end: int) -> Iterable[Record]:
         at = start
         while at < end:
-            batches = client.persist(lambda at=at: list(client.fetch({partition: at})))  # type: ignore[misc]
+            batches = client.persist(partial(fetch_retained, client, {partition: at}))
             if not batches:
                 return
             for batch in batches:
