@@ -139,9 +139,13 @@ def test_a_primary_without_a_standby_acknowledges_no_commit(cluster: Cluster) ->
     leader = primary(cluster["a"])
     node = cluster[leader]
     query(node, "CREATE TABLE kept (id int)", "postgres")
-    names = query(node, "SHOW synchronous_standby_names", "postgres")
+
+    def count_warnings() -> int:
+        return node.hw("logs", "db", "--tail", "10000").good().out.count("No active replication connections")
+
+    warnings = count_warnings()
     power_off(cluster.pop("c" if leader == "a" else "a"))
-    wait_for(lambda: query(node, "SHOW synchronous_standby_names", "postgres") != names, "Patroni", timeout_s=SLOW_S)
+    wait_for(lambda: count_warnings() > warnings, "Patroni to miss the standby", timeout_s=SLOW_S)
     end_waiting = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
     with ThreadPoolExecutor() as pool:
         insert = pool.submit(

@@ -1,8 +1,12 @@
-"""The checks that a member of replicated PostgreSQL makes before it starts Patroni."""
+"""The checks that a member of replicated PostgreSQL makes before it starts Patroni, and our patches to Patroni."""
 
+import inspect
 import subprocess
 import sys
 from pathlib import Path
+
+from patroni.config import Config
+from patroni.postgresql import Postgresql
 
 from headworks.config.recipes.recipe import SHIPPED
 
@@ -26,3 +30,10 @@ def test_a_member_that_never_copied_the_data_cannot_recover_the_service(tmp_path
     """It would start an empty database in place of the lost one."""
     result = member(tmp_path, "recover")
     assert result.returncode == 78 and "no copy of the data" in result.stderr
+
+
+def test_the_patches_fit_the_installed_patroni() -> None:
+    """Patroni ignores a patch whose target was renamed, and failover would only become slower."""
+    assert callable(Config._validate_and_adjust_timeouts)
+    assert callable(Postgresql._wait_for_connection_close)
+    assert "on_shutdown" in inspect.signature(Postgresql.stop).parameters

@@ -28,7 +28,7 @@ problem=$(psql -XAtw -v ON_ERROR_STOP=1 -v port="$1" -v name="$name" -v state="$
     2>/dev/null <<'SQL'
 SELECT CASE WHEN inet_server_port() = :port THEN
     CASE WHEN NOT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')
-              OR current_setting('synchronous_standby_names') = '*' -- Patroni has not chosen one yet
+              OR current_setting('synchronous_standby_names') = '*' -- a Patroni 4 that still runs has chosen none yet
          THEN 'the primary has no synchronous standby, so commits wait' END
     WHEN :'state' = 'starved' AND substr(pg_walfile_name(:'lsn'::pg_lsn + 1), 9) COLLATE "C"
         < (SELECT min(substr(name, 9) COLLATE "C") FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$')
