@@ -45,8 +45,17 @@ def test_a_rule_finds_its_start_among_the_retained_records(client: EmbeddedClien
 
 
 def test_an_offset_beyond_the_end_is_refused(client: EmbeddedClient) -> None:
+    client.add_partitions("readings", 2)
     with pytest.raises(Refused, match="out of range"):
-        fetch_retained(client, {PARTITION: 6})
+        fetch_retained(client, {PARTITION: 6, ("readings", 1): 0})
+
+
+def test_other_partitions_are_read_from_their_own_offsets(client: EmbeddedClient) -> None:
+    client.add_partitions("readings", 2)
+    client.producer().append("readings", [Record(None, b"value")], 1)
+    batches = fetch_retained(client, {PARTITION: 0, ("readings", 1): 0})
+    offsets = [(batch.partition, record.offset) for batch in batches for record in batch.records]
+    assert sorted(offsets) == [(0, 2), (0, 3), (0, 4), (1, 0)]
 
 
 def test_a_follower_begins_later_but_leaves_no_gap(client: EmbeddedClient) -> None:
