@@ -26,19 +26,22 @@ def all_extras() -> dict[str, tuple[str, ...]]:
 
 
 def modules_of(extra: str) -> tuple[str, ...]:
-    """The top-level modules that an extra installs. Loads the connectors only for one of theirs. Raises KeyError."""
+    """The modules that an extra installs. Loads the connectors only for one of theirs. Raises KeyError."""
     return MODULES.get(extra) or all_extras()[extra]
 
 
 def is_installed(extra: str) -> bool:
     """Check an extra without importing it."""
-    return all(find_spec(module) for module in modules_of(extra))
+    try:
+        return all(find_spec(module) for module in modules_of(extra))
+    except ModuleNotFoundError:  # the parent of a module such as `google.protobuf`
+        return False
 
 
 def is_installed_for_units(extra: str, home: Path) -> bool:
     """Whether the `python` of a platform's units has an extra of its own, as earlier hints advised."""
     packages = home / Layout.UNIT_PYTHON / f"lib/python3.{sys.version_info.minor}/site-packages"
-    return all((packages / module).exists() for module in modules_of(extra))
+    return all((packages / module.replace(".", "/")).exists() for module in modules_of(extra))
 
 
 def is_available(extra: str) -> bool:

@@ -10,7 +10,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from headworks.connectors.mqtt.runtime.sparkplug.wire import encode_field
 from headworks.streams.log.record_batch import Record
 from support.foreign_clients import fetch_node_package
 from support.waiting import wait_for
@@ -18,6 +17,17 @@ from support.waiting import wait_for
 PACKAGE = "sparkplug-client@3.2.4"
 _NUMBERS = {"name": 1, "alias": 2, "time": 3, "type": 4, "historical": 5, "null": 7, "properties": 9}
 _NUMBERS |= {"int": 10, "long": 11, "boolean": 14, "text": 15, "bytes": 16, "dataset": 17, "template": 18}
+
+
+def varint(number: int) -> bytes:
+    return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + varint(number >> 7)
+
+
+def encode_field(number: int, value: int | bytes) -> bytes:
+    """Encode by field number, independently of the schema under test."""
+    if isinstance(value, int):
+        return varint(number << 3) + varint(value)
+    return varint(number << 3 | 2) + varint(len(value)) + value
 
 
 def fields(*entries: tuple[int, Any]) -> bytes:

@@ -28,9 +28,11 @@ from headworks.operations.listener import Reporter
 
 INSTALL_S_MAX = 1800.0
 OUTPUT_LINES = 4
-_FIND_MISSING = (
-    "import sys, importlib.util as util; print(*(name for name in sys.argv[1:] if not util.find_spec(name)))"
-)
+_FIND_MISSING = """
+import sys
+from importlib.util import find_spec
+print(*(name for name in sys.argv[1:] if not (find_spec(name.partition(".")[0]) and find_spec(name))))
+"""
 
 
 def install_extras(report: Reporter, home: Path, needed: Collection[str]) -> None:

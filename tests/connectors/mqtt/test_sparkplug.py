@@ -3,6 +3,8 @@
 import json
 import random
 import struct
+import subprocess
+import sys
 import time
 import zlib
 from contextlib import closing
@@ -333,6 +335,23 @@ def test_limits_make_dead_letters(network: Network, monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(network_module, "DEVICES_MAX", 2)
     assert "2 metrics" in send(network, "NDATA", "n", 3, metric(1.0, name="new"))[DEAD_LETTER]
     assert "2 nodes and devices" in send(network, "NBIRTH", "m", 0)[DEAD_LETTER]
+
+
+def test_a_message_outside_the_format_or_its_limits_is_a_dead_letter() -> None:
+    network = Network()
+    assert "more than 50,000 entries" in send(network, "NBIRTH", "n", 0, *[b""] * 50_001)[DEAD_LETTER]
+    assert "not in the format of Protocol Buffers" in send(network, "NBIRTH", "n", 0, b"{}")[DEAD_LETTER]
+
+
+def test_only_sparkplug_loads_protobuf() -> None:
+    program = """
+import sys
+from headworks.connectors.mqtt.runtime import discovery, source, target
+assert "google.protobuf" not in sys.modules
+from headworks.connectors.mqtt.runtime.sparkplug import source
+assert "google.protobuf" in sys.modules
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
 
 
 def test_damaged_messages_raise_nothing() -> None:

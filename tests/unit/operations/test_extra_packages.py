@@ -29,7 +29,7 @@ def prefix(tmp_path):
     venv.create(prefix, symlinks=True)
     (next(prefix.glob("lib/*/site-packages")) / "pip").symlink_to(Path(find_spec("pip").origin).parent)
     (prefix / "wheels").mkdir()
-    (prefix / "lock").write_text("paho-mqtt==2.1\n")
+    (prefix / "lock").write_text("paho-mqtt==2.2.1\n")
     (prefix / installer.OWNED_FILE).write_text('{"wheels": "wheels", "constraints": "lock"}')
     versions.mkdir(parents=True)
     record = {"current": 1, "versions": [{"number": 1, "python": f"{prefix}/bin/python"}]}
@@ -38,8 +38,9 @@ def prefix(tmp_path):
 
 
 def add_wheels(prefix):
-    for version in ("2.1", "2.2"):
+    for version in ("2.2.1", "2.2.2"):
         tiny_wheel(prefix / "wheels", "paho_mqtt", version, {"paho/__init__.py": ""})
+    tiny_wheel(prefix / "wheels", "protobuf", "99", {"google/protobuf/__init__.py": ""})
 
 
 def test_the_locked_version_is_installed_once_even_after_an_incomplete_attempt(prefix, tmp_path):
@@ -51,7 +52,7 @@ def test_the_locked_version_is_installed_once_even_after_an_incomplete_attempt(p
     for _ in range(2):
         install_extras(messages.append, tmp_path, ["mqtt"])
     assert messages == [f"installing the extra `mqtt` into {prefix}"] * 2
-    assert list(prefix.glob("lib/*/site-packages/paho_mqtt-2.1.dist-info")) and (prefix / "installed-mqtt").exists()
+    assert list(prefix.glob("lib/*/site-packages/paho_mqtt-2.2.1.dist-info")) and (prefix / "installed-mqtt").exists()
 
 
 def test_an_extra_that_released_versions_did_not_require_only_warns(prefix, tmp_path, monkeypatch):
@@ -76,7 +77,10 @@ def test_a_removed_extra_is_a_fault_unless_the_units_have_it(tmp_path, monkeypat
     assert not list(extra_conditions(tmp_path, spec))
     monkeypatch.setitem(sys.modules, "paho", None)
     assert [condition.id for condition in extra_conditions(tmp_path, spec)] == ["extra:mqtt"]
-    (tmp_path / Layout.UNIT_PYTHON / f"lib/python3.{sys.version_info.minor}/site-packages/paho").mkdir(parents=True)
+    for module in ("paho", "google/protobuf"):
+        (tmp_path / Layout.UNIT_PYTHON / f"lib/python3.{sys.version_info.minor}/site-packages" / module).mkdir(
+            parents=True
+        )
     assert not list(extra_conditions(tmp_path, spec))
 
 
@@ -87,6 +91,16 @@ def test_an_update_is_refused_until_the_user_has_followed_its_hint(prefix, tmp_p
         require_extras(print, tmp_path, ["mqtt"], f"{prefix}/bin/python")
     subprocess.run(refused.value.hint.split("`")[1], shell=True, check=True)
     require_extras(print, tmp_path, ["mqtt"], f"{prefix}/bin/python")
+
+
+def test_an_update_completes_an_extra_that_has_gained_a_package(prefix, tmp_path):
+    add_wheels(prefix)
+    python = f"{prefix}/bin/python"
+    subprocess.run(
+        [python, "-m", "pip", "install", "-q", "--no-index", "-f", prefix / "wheels", "paho-mqtt==2.2.1"], check=True
+    )
+    require_extras(print, tmp_path, ["mqtt"], python)
+    assert list(prefix.glob("lib/*/site-packages/google/protobuf"))
 
 
 def test_the_target_of_a_rollback_gets_the_extras(prefix, tmp_path):

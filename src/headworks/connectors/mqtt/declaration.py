@@ -194,4 +194,4 @@ TARGETS = tuple(
     )
     for scheme in _SCHEMES
 )
-EXTRAS = {"mqtt": ("paho",)}
+EXTRAS = {"mqtt": ("paho", "google.protobuf")}

@@ -1,1 +1,1 @@
-"""Sparkplug B: `wire.py` and `payloads.py` decode messages, `network.py` follows the nodes, and `source.py` listens."""
+"""Sparkplug B: `messages.py` and `payloads.py` decode, `network.py` follows the nodes, and `source.py` listens."""

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from headworks.connectors.mqtt.declaration import SPARKPLUG_ROOT
+from headworks.connectors.mqtt.runtime.sparkplug.messages import Malformed
 from headworks.connectors.mqtt.runtime.sparkplug.node_clock import NodeClock
 from headworks.connectors.mqtt.runtime.sparkplug.payloads import (
     Leaf,
@@ -29,7 +30,6 @@ from headworks.connectors.mqtt.runtime.sparkplug.signals import (
     Signal,
     status_of,
 )
-from headworks.connectors.mqtt.runtime.sparkplug.wire import Malformed
 from headworks.foundation.sizes import first_few
 from headworks.model.signals.device_readings import DeviceFault
 from headworks.model.signals.device_values import example

@@ -12,49 +12,20 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from headworks.connectors.mqtt.runtime.sparkplug import wire
-from headworks.connectors.mqtt.runtime.sparkplug.wire import BYTES, INTEGER, MESSAGES, TEXT, TEXTS, Malformed
+from headworks.connector_api.float32 import float32_text
+from headworks.connectors.mqtt.runtime.sparkplug.messages import MESSAGES, Malformed, limited, parse, parse_each
 from headworks.model.records.field_types import FLOAT64, fits
 
 VALUES_MAX, DEPTH_MAX, INFLATED_BYTES_MAX = 20_000, 8, 8 << 20  # of one message
 REBIRTH = "Node Control/Rebirth"
-_COMPRESSED = "SPBV1.0_COMPRESSED"  # the `uuid` with which Eclipse Tahu wraps a payload
+_COMPRESSED = b"SPBV1.0_COMPRESSED"  # the `uuid` with which Eclipse Tahu wraps a payload
 _BOOLEAN, _DATE_TIME, _BOOLEAN_ARRAY, _STRING_ARRAY, _DATE_TIME_ARRAY = 11, 13, 32, 33, 34
 _SIGNED_BITS, _UNSIGNED_BITS = {1: 8, 2: 16, 3: 32, 4: 64}, {5: 8, 6: 16, 7: 32, 8: 64}  # by data type
 _ARRAY_CODES = dict(enumerate("bhiqBHIQfd", 22)) | {_DATE_TIME_ARRAY: "q"}  # for `struct`, by data type
 _BINARY = (17, 18)
-_UNIT_NAMES = ("engUnit", "unit", "units")
+_UNIT_NAMES = (b"engUnit", b"unit", b"units")
 _EPOCH = datetime.fromtimestamp(0, UTC)
 Value = float | str | None
-
-
-def _scalars(first: int) -> wire.Schema:
-    """Each kind of message has the same alternatives for its value, under consecutive numbers."""
-    kinds = INTEGER, INTEGER, wire.FLOAT, wire.DOUBLE, INTEGER, TEXT
-    return {first + index: ("boolean" if index == 4 else "value", kind) for index, kind in enumerate(kinds)}
-
-
-_PAYLOAD = {1: ("time", INTEGER), 2: ("metrics", MESSAGES), 3: ("seq", INTEGER), 4: ("uuid", TEXT), 5: ("body", BYTES)}
-_METRIC = {
-    1: ("name", TEXT),
-    2: ("alias", INTEGER),
-    3: ("time", INTEGER),
-    4: ("type", INTEGER),
-    5: ("is_historical", INTEGER),
-    7: ("is_null", INTEGER),
-    9: ("properties", BYTES),
-    **_scalars(10),
-    16: ("value", BYTES),
-    17: ("dataset", BYTES),
-    18: ("template", BYTES),
-}
-_PROPERTIES = {1: ("names", TEXTS), 2: ("values", MESSAGES)}
-_PROPERTY = _scalars(3)
-_TEMPLATE = {2: ("metrics", MESSAGES), 3: ("parameters", MESSAGES), 5: ("is_definition", INTEGER)}
-_PARAMETER = {1: ("name", TEXT), 2: ("type", INTEGER), **_scalars(3)}
-_DATASET = {2: ("columns", TEXTS), 3: ("types", wire.INTEGERS), 4: ("rows", MESSAGES)}
-_ROW = {1: ("cells", MESSAGES)}
-_CELL = _scalars(1)
 
 
 class Leaf(NamedTuple):
@@ -93,26 +64,25 @@ class Payload(NamedTuple):
 
 def decode_payload(data: bytes) -> Payload:
     """Raises Malformed."""
-    fields = wire.decode(data, _PAYLOAD)
-    if fields.get("uuid") == _COMPRESSED:
-        fields = wire.decode(_inflated(fields.get("body", b"")), _PAYLOAD)
+    payload = parse("Payload", data)
+    if payload.uuid == _COMPRESSED:
+        payload = parse("Payload", _inflated(payload.body))
     metrics, count = list[Metric](), 0
-    outer = Leaf("", None, 0, fields.get("time"), False, None, "")
-    for encoded in fields.get("metrics", ()):
-        entry = wire.decode(encoded, _METRIC)
-        metric = Metric(entry.get("name", ""), entry.get("alias"), [], [])
+    outer = Leaf("", None, 0, _optional(payload, "time"), False, None, "")
+    for entry in parse_each("Metric", payload.metrics):
+        metric = Metric(_text(entry.name), _optional(entry, "alias"), [], [])
         for leaf in _leaves(entry, outer, metric.replaced, 0):
             metric.leaves.append(leaf)
             if (count := count + 1) > VALUES_MAX:
                 raise Malformed(f"it has more than {VALUES_MAX:,} values")
         metrics.append(metric)
-    return Payload(fields.get("seq"), metrics, fields.get("time"))
+    return Payload(_optional(payload, "seq"), metrics, outer.time_ms)
 
 
 def rebirth_request(now_ms: int) -> bytes:
     """The payload of the command that makes a node repeat its births."""
-    metric = (1, REBIRTH.encode()), (3, now_ms), (4, _BOOLEAN), (14, 1)
-    return wire.encode_field(1, now_ms) + wire.encode_field(2, b"".join(wire.encode_field(*item) for item in metric))
+    metric = MESSAGES["Metric"](name=REBIRTH.encode(), time=now_ms, type=_BOOLEAN, boolean=True)
+    return bytes(MESSAGES["Payload"](time=now_ms, metrics=[metric.SerializeToString()]).SerializeToString())
 
 
 def _inflated(body: bytes) -> bytes:
@@ -126,51 +96,92 @@ def _inflated(body: bytes) -> bytes:
     return data
 
 
-def _leaves(entry: dict[str, Any], outer: Leaf, replaced: list[str], depth: int) -> Iterator[Leaf]:
-    """A member inherits the time and the quality of its template. A historical value inherits no current time."""
-    quality, unit = _properties(entry["properties"]) if "properties" in entry else (None, "")
-    is_historical = outer.is_historical or bool(entry.get("is_historical"))
+def _leaves(entry: Any, outer: Leaf, replaced: list[str], depth: int) -> Iterator[Leaf]:
+    """The values of a metric.
+
+    A member inherits the time and the quality of its template. A historical value inherits no current time.
+    """
+    quality, unit = _properties(entry.properties) if entry.HasField("properties") else (None, "")
+    is_historical = outer.is_historical or entry.is_historical
     quality = outer.quality if quality is None else quality
-    time_ms = entry.get("time", outer.time_ms if is_historical == outer.is_historical else None)
-    leaf = Leaf(outer.path, _raw(entry), entry.get("type", 0), time_ms, is_historical, quality, unit)
-    if not is_historical and "template" not in entry and leaf.raw is None:
+    time_ms = _optional(entry, "time")
+    if time_ms is None and is_historical == outer.is_historical:
+        time_ms = outer.time_ms
+    raw = None if entry.is_null else _raw(entry)
+    leaf = Leaf(outer.path, raw, entry.type, time_ms, is_historical, quality, unit)
+    kind = entry.WhichOneof("value")
+    if not is_historical and kind != "template" and raw is None:
         replaced.append(leaf.path)
-    if entry.get("is_null") or entry.keys().isdisjoint(("template", "dataset")):
+    if entry.is_null or kind not in ("template", "dataset"):
         yield leaf
-    elif "dataset" in entry:
-        yield from _cells(wire.decode(entry["dataset"], _DATASET), leaf)
-    elif not (template := wire.decode(entry["template"], _TEMPLATE)).get("is_definition"):
-        if depth == DEPTH_MAX:
-            raise Malformed(f"its templates are nested more than {DEPTH_MAX} deep")
-        for name, schema in (("metrics", _METRIC), ("parameters", _PARAMETER)):
-            for member in (wire.decode(encoded, schema) for encoded in template.get(name, ())):
-                if not member.get("name"):
-                    raise Malformed("a member of a template has no name")
-                yield from _leaves(member, leaf._replace(path=f"{leaf.path}.{member['name']}"), replaced, depth + 1)
+    elif kind == "dataset":
+        yield from _cells(entry.dataset, leaf)
+    elif not entry.template.is_definition:
+        yield from _members(entry.template, leaf, replaced, depth)
 
 
-def _raw(entry: dict[str, Any]) -> Any:
-    if entry.get("is_null"):
-        return None
-    return bool(entry["boolean"]) if "boolean" in entry else entry.get("value")
+def _members(template: Any, outer: Leaf, replaced: list[str], depth: int) -> Iterator[Leaf]:
+    """The values of the metrics and parameters in an instance of a template."""
+    if depth == DEPTH_MAX:
+        raise Malformed(f"its templates are nested more than {DEPTH_MAX} deep")
+    for member in parse_each("Metric", template.metrics):
+        yield from _leaves(member, outer._replace(path=_member_path(outer, member)), replaced, depth + 1)
+    for parameter in parse_each("Parameter", template.parameters):
+        leaf = outer._replace(
+            path=_member_path(outer, parameter), raw=_raw(parameter), data_type=parameter.type, unit=""
+        )
+        if leaf.raw is None and not leaf.is_historical:
+            replaced.append(leaf.path)
+        yield leaf
 
 
-def _cells(dataset: dict[str, Any], outer: Leaf) -> Iterator[Leaf]:
-    columns, types = dataset.get("columns", ()), dataset.get("types", ())
-    for number, row in enumerate(dataset.get("rows", ())):
-        cells = wire.decode(row, _ROW).get("cells", ())
-        if not len(cells) == len(columns) == len(types):
+def _member_path(template: Leaf, member: Any) -> str:
+    if not member.name:
+        raise Malformed("a member of a template has no name")
+    return f"{template.path}.{_text(member.name)}"
+
+
+def _optional(message: Any, name: str) -> int | None:
+    return getattr(message, name) if message.HasField(name) else None
+
+
+def _text(data: bytes) -> str:
+    return data.decode(errors="replace")
+
+
+def _raw(message: Any) -> Any:
+    """The scalar value of a message, or None."""
+    match message.WhichOneof("value"):
+        case None | "template" | "dataset":
+            return None
+        case "text":
+            return _text(message.text)
+        case "float":
+            return _shortest_float(message.float)
+        case kind:
+            return getattr(message, kind)
+
+
+def _shortest_float(value: float) -> float:
+    """A 32-bit float as its sender wrote it: 0.1 instead of 0.10000000149."""
+    return float(float32_text(value)) if abs(value) < float("inf") else value
+
+
+def _cells(dataset: Any, outer: Leaf) -> Iterator[Leaf]:
+    columns = list(map(_text, limited(dataset.columns)))
+    for number, row in enumerate(parse_each("Row", dataset.rows)):
+        if not len(row.cells) == len(columns) == len(dataset.types):
             raise Malformed("a row of a dataset does not match its columns")
-        for column, data_type, cell in zip(columns, types, cells, strict=True):
-            path = f"{outer.path}.{number}.{column}"
-            yield outer._replace(path=path, raw=_raw(wire.decode(cell, _CELL)), data_type=data_type, unit="")
+        for column, data_type, cell in zip(columns, dataset.types, parse_each("Cell", row.cells), strict=True):
+            yield outer._replace(path=f"{outer.path}.{number}.{column}", raw=_raw(cell), data_type=data_type, unit="")
 
 
-def _properties(data: bytes) -> tuple[int | None, str]:
+def _properties(properties: Any) -> tuple[int | None, str]:
     """The quality code and the unit. A quality that is no integer counts as bad."""
-    fields = wire.decode(data, _PROPERTIES)
-    encoded = dict(zip(fields.get("names", ()), fields.get("values", ()), strict=False))
-    quality, *units = (_raw(wire.decode(encoded.get(name, b""), _PROPERTY)) for name in ("Quality", *_UNIT_NAMES))
+    encoded = dict(zip(limited(properties.names), properties.values, strict=False))
+    quality, *units = (
+        _raw(parse("Property", encoded[name])) if name in encoded else None for name in (b"Quality", *_UNIT_NAMES)
+    )
     code = quality if quality is None or isinstance(quality, int) else 0
     return code, next((unit for unit in units if isinstance(unit, str)), "")
 
@@ -214,7 +225,7 @@ def _array(data: bytes, data_type: int) -> list[Any]:
     items = [item for (item,) in struct.iter_unpack(f"<{code}", data)]
     if data_type == _DATE_TIME_ARRAY:
         return list(map(_time_text, items))
-    return list(map(wire.shortest_float, items)) if code == "f" else items
+    return list(map(_shortest_float, items)) if code == "f" else items
 
 
 def _time_text(time_ms: int) -> str:

@@ -9,9 +9,9 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from headworks.connectors.mqtt.runtime.sparkplug.messages import Malformed
 from headworks.connectors.mqtt.runtime.sparkplug.node_clock import JITTER_MS_MAX, NodeClock
 from headworks.connectors.mqtt.runtime.sparkplug.payloads import Leaf, Value
-from headworks.connectors.mqtt.runtime.sparkplug.wire import Malformed
 from headworks.model.records.field_types import FLOAT64, TEXT, FieldType
 from headworks.model.signals.validity import quality_named
 from headworks.records.event_order import HISTORICAL, STILL_CURRENT
