@@ -185,8 +185,8 @@ def has_two_lengths(fields: Fields) -> bool:
     return b"content-length" in fields and b"transfer-encoding" in fields
 
 
-def read_chunks(file: BufferedIOBase, part_bytes_max: int = sys.maxsize) -> Iterator[bytes]:
-    """Yield a chunked body as it arrives, splitting chunks larger than `part_bytes_max`. The trailer is not read."""
+def read_chunks(file: BufferedIOBase) -> Iterator[bytes]:
+    """Yield a chunked body as it arrives. The trailer is not read."""
     while True:
         line = file.readline(LINE_BYTES_MAX)
         if not line.endswith(b"\n"):
@@ -197,14 +197,11 @@ def read_chunks(file: BufferedIOBase, part_bytes_max: int = sys.maxsize) -> Iter
             raise _truncation_error() from None
         if not size_bytes:
             return
-        while size_bytes:
-            part = file.read(part_bytes := min(size_bytes, part_bytes_max))
-            if len(part) < part_bytes:
-                raise _truncation_error()
-            size_bytes -= part_bytes
-            if not size_bytes:
-                file.readline(LINE_BYTES_MAX)
-            yield part
+        chunk = file.read(size_bytes)
+        if len(chunk) < size_bytes:
+            raise _truncation_error()
+        file.readline(LINE_BYTES_MAX)
+        yield chunk
 
 
 async def receive_chunks(reader: StreamReader, part_bytes_max: int = RESPONSE_BYTES_MAX) -> AsyncIterator[bytes]:

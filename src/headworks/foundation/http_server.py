@@ -1,7 +1,7 @@
-"""The HTTP server of the system process and the console: uvicorn's protocols on pre-bound sockets, and JSON responses.
+"""The HTTP server of all our services: uvicorn's protocols on pre-bound sockets, and JSON responses.
 
 uvicorn's own server wakes ten times a second and installs signal handlers, while an idle platform should sleep. Only
-its protocol classes are therefore used. Used by `system/transport/server.py` and `console/server.py`, each with its own
+its protocol classes are therefore used. The API, the console, webhooks and the schema registry each add their own
 limits.
 """
 

@@ -1,7 +1,9 @@
 """The schema registry with Confluent's client and serializers, on our broker and on Apache Kafka."""
 
+import asyncio
 import http.client
 import json
+import socket
 import threading
 import urllib.error
 import urllib.request
@@ -29,7 +31,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext, Se
 
 from headworks.errors import Refused, Unavailable
 from headworks.records.typed_records import declared_types
-from headworks.schema_registry.server import BODY_BYTES_MAX, RegistryServer
+from headworks.schema_registry.server import BODY_BYTES_MAX, serve
 from headworks.schema_registry.topic import StoredRegistry
 from headworks.stage.transforms.avro import AvroDecoder
 from headworks.streams.client.connect import connect
@@ -51,8 +53,9 @@ class Registered:
         self.stored = StoredRegistry(self._client, topic)
         self.stored.open()
         self.url = f"http://127.0.0.1:{(port := free_port())}"
-        self._server = RegistryServer(("127.0.0.1", port), self.stored)
-        self._thread = threading.Thread(target=self._server.serve_forever)
+        self._stop = threading.Event()
+        serving = serve(socket.create_server(("127.0.0.1", port)), self.stored, asyncio.to_thread(self._stop.wait))
+        self._thread = threading.Thread(target=asyncio.run, args=[serving])
         self._thread.start()
         self.client = SchemaRegistryClient({"url": self.url})
 
@@ -67,9 +70,8 @@ class Registered:
                 return error.code, json.load(error)
 
     def close(self) -> None:
-        self._server.shutdown()
+        self._stop.set()
         self._thread.join()
-        self._server.server_close()
         self.stored.close()
         self._client.close()
 
@@ -255,6 +257,12 @@ def test_chunked_requests_are_read_up_to_the_limit(broker: Any) -> None:
         assert [post(valid), post(valid)] == [200, 200], "the connection remains usable"
         assert post(b"ffffffffff\r\n" + bytes(BODY_BYTES_MAX + 1)) == 413
         assert post(b"no size\r\n") == post(b"", ("Content-Length", "0")) == 400
+
+
+def test_a_subject_may_contain_an_escaped_slash(broker: Any) -> None:
+    with registered(broker.address, "_slash") as registry:
+        registry.client.register_schema("plant/a b", avro(AVRO))
+        assert registry.ask("GET", "/subjects") == (200, ["plant/a b"])
 
 
 def test_two_registries_never_assign_the_same_id(address: str) -> None:

@@ -3,6 +3,9 @@
 Read next: `headworks/schema_registry/__init__.py`.
 """
 
+lazy import asyncio
+lazy import socket
+
 import click
 
 from headworks.cli.context import CliContext
@@ -12,7 +15,7 @@ from headworks.errors import Refused
 lazy from headworks import unit
 lazy from headworks.cli.commands.metrics import address
 lazy from headworks.operations.topics.connection import connected
-lazy from headworks.schema_registry.server import RegistryServer
+lazy from headworks.schema_registry.server import serve
 lazy from headworks.schema_registry.topic import StoredRegistry
 
 
@@ -32,12 +35,12 @@ def schema_registry(cli: CliContext, listen: str, topic: str) -> None:
     with connected(cli.client()) as (cluster, _):
         stored = StoredRegistry(cluster, topic)
         stored.open()
+        family = socket.AF_INET6 if ":" in listen_address[0] else socket.AF_INET
         try:
-            server = RegistryServer(listen_address, stored)
+            listener = socket.create_server(listen_address, family=family)
         except OSError as error:
             hint = "specify a free local port"
             raise Refused(f"cannot listen on {listen}: {error.strerror}", hint=hint) from None
-        with server:
-            unit.ready()
-            cli.message(f"the schema registry is at http://{listen}")
-            server.serve_forever()
+        unit.ready()
+        cli.message(f"the schema registry is at http://{listen}")
+        asyncio.run(serve(listener, stored, asyncio.Event().wait()))
