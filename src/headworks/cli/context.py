@@ -27,8 +27,8 @@ from headworks.home import Layout
 from headworks.host.accounts import become, closed_code, user_of
 from headworks.names import EVERY
 from headworks.native.accounts import effective_uid
-lazy from headworks.cli.yaml_text import yaml_lines
 lazy from headworks.config import Loaded, Plan
+lazy from headworks.config.yaml_writing import yaml_lines
 lazy from headworks.foundation.redact import Redactor
 lazy from headworks.host.platform_service import keep_right_to_start
 

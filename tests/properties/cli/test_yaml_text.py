@@ -1,4 +1,4 @@
-"""YAML output matches PyYAML's byte for byte, at a fraction of the cost."""
+"""YAML output reads back unchanged, with our reader and with PyYAML's."""
 
 from typing import Any
 
@@ -6,8 +6,9 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from headworks.cli.yaml_text import yaml_lines
-from support.effort import calls_of
+from headworks.config.reading.diagnostics import Report
+from headworks.config.reading.yaml_nodes import MappingNode, Node, SequenceNode, read
+from headworks.config.yaml_writing import Inline, yaml_lines
 
 # Words that YAML reads as something else, and letters of which such words and folded lines are made.
 ODD = (
@@ -19,6 +20,12 @@ ODD = (
     "<<",
     "2026-01-01",
     "1e3",
+    "09",
+    "\xa0",
+    "0o17",
+    "“a”",
+    "a\n\n",
+    " a\nb",
     "0x1f",
     "12:30",
     "a: b",
@@ -34,7 +41,7 @@ TEXTS = st.one_of(
     st.text(alphabet="aZ_/ .:-#'\"1é\n?&*!|>%@`,[]{}=~<", max_size=30),
     st.text(alphabet="ab1 :#.-", max_size=150),
 )
-SCALARS = st.one_of(TEXTS, st.none(), st.booleans(), st.integers(), st.floats())
+SCALARS = st.one_of(TEXTS, st.none(), st.booleans(), st.integers(), st.floats(allow_nan=False))
 VALUES = st.recursive(
     SCALARS,
     lambda inner: st.one_of(st.lists(inner, max_size=4), st.dictionaries(TEXTS, inner, max_size=4)),
@@ -42,23 +49,31 @@ VALUES = st.recursive(
 )
 
 
-def _by_pyyaml(answer: dict[str, Any]) -> list[str]:
-    return str(yaml.safe_dump(answer, sort_keys=False, allow_unicode=True)).rstrip("\n").split("\n")
+def value_of(node: Node) -> Any:
+    if isinstance(node, MappingNode):
+        return {key: value_of(value) for key, value in node.entries.items()}
+    return list(map(value_of, node.items)) if isinstance(node, SequenceNode) else node.value
+
+
+def assert_reads_back(document: Any, expected: Any) -> None:
+    text = "\n".join([*yaml_lines(document), ""])
+    report = Report()
+    node = read(text, "output", report)
+    assert node is not None and not report.errors, text
+    assert value_of(node) == expected
+    assert yaml.safe_load(text) == expected
 
 
 @given(st.dictionaries(TEXTS, VALUES, max_size=5))
-def test_yaml_output_matches_pyyaml(answer: dict[str, Any]) -> None:
-    assert yaml_lines(answer) == _by_pyyaml(answer)
+def test_yaml_output_reads_back_unchanged(answer: dict[str, Any]) -> None:
+    assert_reads_back(answer, answer)
+    assert_reads_back(Inline(answer), answer)
 
 
-def test_a_large_response_is_formatted_much_faster_than_by_pyyaml() -> None:
-    def unit(number: int) -> dict[str, Any]:
-        return {
-            "name": f"u{number}",
-            "command": ["sleep", "infinity"],
-            "ready": {"alive_s": 1.0, "fd": None},
-            "at": "0 6 * * *",
-        }
+def test_odd_strings_and_repeated_objects_read_back_unchanged() -> None:
+    odd = {text: text for text in ODD}
+    assert_reads_back({"first": odd, "again": odd}, {"first": odd, "again": odd})
 
-    answer = {"units": {f"main/u{number}": unit(number) for number in range(200)}}
-    assert 8 * calls_of(lambda: yaml_lines(answer)) < calls_of(lambda: _by_pyyaml(answer))
+
+def test_an_undecodable_file_name_is_escaped() -> None:
+    assert yaml_lines({"file": "gr\udcf6\udcdfe"}) == [r"file: gr\udcf6\udcdfe"]

@@ -44,7 +44,6 @@ from headworks.operations.applied_files import note_files
 from headworks.operations.drift import warn_of_outdated
 from headworks.operations.machine_hints import hints
 from headworks.operations.services.downloads import download_lines, install_programs, planned_downloads
-lazy from headworks.cli.yaml_text import yaml_lines
 lazy from headworks.client import CHANGE_S
 lazy from headworks.client.grant import as_platform
 lazy from headworks.config import Loaded, Plan, load, settings
@@ -57,6 +56,7 @@ lazy from headworks.config.outbound import pending_outbound
 lazy from headworks.config.recipes.provisioning import provision
 lazy from headworks.config.schema import describe
 lazy from headworks.config.schema.describe import fields_below
+lazy from headworks.config.yaml_writing import yaml_lines
 lazy from headworks.host.data_directories import abandoned_data
 lazy from headworks.host.releases.apps_directory import use_apps_directory
 lazy from headworks.model.specs import PlatformSpec

@@ -8,9 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from textwrap import wrap
 from typing import Any
 
-import yaml
-
 from headworks.config.importers.draft import LEFT_OUT, RENAMED, RUNS_TWICE, TO_CHECK, Remark
+from headworks.config.yaml_writing import Inline, yaml_lines
 
 WIDTH = 110  # of comments and single-line values
 TITLES = {
@@ -33,8 +32,11 @@ def text_of(content: Mapping[str, Any], comments: Sequence[str], remarks: Sequen
             ]
     settings = {key: value for key, value in content.items() if not isinstance(value, dict)}
     head = ["".join(char if char.isprintable() else "?" for char in line) for line in head]
-    parts = [[f"# {line}" for line in head], ["version: 2", *(_lines(settings, ""))]]
-    parts += [[f"{key}:", *_lines(value, "  ")] for key, value in content.items() if value and key not in settings]
+    top = {"version": 2} | {key: _styled(value, 0, key) for key, value in settings.items()}
+    parts = [[f"# {line}" for line in head], yaml_lines(top)]
+    for key, section in content.items():
+        if section and key not in settings:
+            parts.append(yaml_lines({key: {name: _styled(value, 1, name) for name, value in section.items()}}))
     return "\n".join("\n".join([*lines, ""]) for lines in parts)
 
 
@@ -53,55 +55,15 @@ def _group_remarks(remarks: Sequence[Remark], show_files: bool) -> Iterator[str]
         yield f"- {', '.join(keys)}: {text}"
 
 
-def _lines(entries: Mapping[str, Any], indent: str) -> Iterator[str]:
-    """Render a map. Short values stay on one line; units and classes get a line per setting."""
-    for key, value in entries.items():
-        name, flow = _flow(key), _flow(value)
-        unit = indent == "  " and isinstance(value, dict) and len(value) > 1
-        is_long = unit or len(indent + name + flow) >= WIDTH or (isinstance(value, list) and any(map(_block, value)))
-        if not value or not isinstance(value, dict | list) or not is_long:
-            yield from _value(f"{indent}{name}:", value, indent)
-        elif isinstance(value, dict):
-            yield f"{indent}{name}:"
-            yield from _lines(value, indent + "  ")
-        else:
-            yield f"{indent}{name}:"
-            for item in value:
-                yield from _value(f"{indent}  -", item, indent + "  ")
-
-
-def _value(head: str, value: Any, indent: str) -> Iterator[str]:
-    """Render the value after a key or dash. Multi-line strings become block scalars where YAML allows it."""
-    if block := _block(value):
-        yield f"{head} {block}"
-        yield from (f"{indent}  {line}" if line else "" for line in value.removesuffix("\n").split("\n"))
-    else:
-        yield f"{head} {_flow(value)}"
-
-
-def _block(value: Any) -> str:
-    """The block scalar indicator for a multi-line string, or an empty string if it does not apply."""
-    if not isinstance(value, str) or "\n" not in value.rstrip("\n") or value[0].isspace() or value.endswith("\n\n"):
-        return ""
-    if not all(line.replace("\t", " ").isprintable() for line in value.split("\n")):
-        return ""
-    return "|" if value.endswith("\n") else "|-"
-
-
-class _Dumper(yaml.SafeDumper):
-    """Writes multi-line strings on one line, in double quotes."""
-
-
-def _text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
-    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style='"' if "\n" in text else None)
-
-
-_Dumper.add_representer(str, _text)
-
-
-def _flow(value: Any) -> str:
-    """Render a value in flow style."""
-    text = yaml.dump(
-        value, Dumper=_Dumper, default_flow_style=True, sort_keys=False, allow_unicode=True, width=float("inf")
-    )
-    return str(text).removesuffix("\n").removesuffix("\n...")
+def _styled(value: Any, depth: int, key: str) -> Any:
+    """Mark the collections that fit on the line of their key. Units and classes get a line per setting."""
+    if not isinstance(value, dict | list):
+        return value
+    is_unit = depth == 1 and isinstance(value, dict) and len(value) > 1
+    has_text_block = isinstance(value, list) and any(isinstance(item, str) and "\n" in item for item in value)
+    width = 2 * depth + len(str(key)) + len(yaml_lines(Inline(value))[0])
+    if width < WIDTH and not is_unit and not has_text_block:
+        return Inline(value)
+    if isinstance(value, list):
+        return list(map(Inline, value))
+    return {name: _styled(item, depth + 1, name) for name, item in value.items()}
