@@ -50,6 +50,7 @@ from headworks.model.releases.installations import Installation
 from headworks.model.releases.releases import OF_PLATFORM
 from headworks.model.scheduling.triggers import File
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
+from headworks.model.stage.specs import StoredLists
 
 APP_FILES = ("app.yaml", "app.yml")
 NEEDED_EARLY = frozenset({"triggers", "watch", "description", "labels", "content"})  # fields that are never expanded
@@ -72,6 +73,8 @@ class PlatformContext:
     installation: Installation | None = None  # the settings to load the app with
     running_units: Set[str] | None = None  # set on an edge node, where other units may lack their secrets
     is_offline: bool = False  # the home is temporary, so neither secrets nor this machine are checked
+    # The lists of its stages by name, if a registered release is loaded again.
+    stored_lists: Callable[[], Mapping[str, StoredLists]] = dict
 
 
 @dataclass(frozen=True)
@@ -248,6 +251,7 @@ class _AppLoading(Loading):
     def built(self, declared: Declared) -> UnitSpec:
         """Build the spec. Tests are kept out of it, so that changing a test restarts nothing."""
         self.tests[declared.name] = _commands(declared.settings.test, declared.node, "test", declared.context)
+        declared = msgspec.structs.replace(declared, stored_lists=lambda: self.around.stored_lists().get(declared.name))
         return super().built(declared)
 
     def _resolve_settings(self, app: LoadingApp, settings: Application) -> Application:

@@ -147,9 +147,5 @@ def _address(text: str) -> str:
 
 
 def _header(http: HTTPConnection, name: str) -> str:
-    """Decode a header, which arrives as Latin-1. Proxies send names in UTF-8, but older ones use Latin-1."""
-    text = http.headers.get(name, "")
-    try:
-        return text.encode("latin-1").decode()
-    except UnicodeError:
-        return text
+    """A header as UTF-8 text. Invalid bytes are escaped, so that different names stay different."""
+    return http.headers.get(name, "").encode("latin-1").decode(errors="backslashreplace")

@@ -1,6 +1,5 @@
 """Reads CSV files and workbooks as spreadsheets and data loggers write them, for imports, lookups and device lists.
 
-decoding.py    detects the encoding
 layout.py      finds the delimiter and the header, and reads rows
 columns.py     infers column types and converts cells
 tables.py      combines them for a `csv:` address

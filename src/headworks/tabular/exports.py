@@ -18,10 +18,18 @@ from headworks.errors import Refused
 from headworks.tabular.columns import IDENTIFIER, possible_numbers
 from headworks.tabular.dates import DATE_AND_TIME
 from headworks.tabular.day_rows import DayColumns, day_columns
-from headworks.tabular.decoding import FALLBACK, detect_encoding
 from headworks.tabular.endings import data_extent, line_ends
 from headworks.tabular.influx import is_influx, joined_tables
-from headworks.tabular.layout import DELIMITERS, CsvOptions, CsvRow, TableLayout, detect_layout, numbered, read_rows
+from headworks.tabular.layout import (
+    DELIMITERS,
+    CsvOptions,
+    CsvRow,
+    TableLayout,
+    detect_layout,
+    numbered,
+    open_csv,
+    read_rows,
+)
 from headworks.tabular.stated_zones import stated_zone
 lazy from headworks.tabular.workbooks import NOT_CALCULATED, read_workbook
 
@@ -59,9 +67,7 @@ def open_export(
         text = _as_csv(_sheet_rows(file, options, warnings), stack)
         options = options._replace(delimiter=",")
     else:
-        if (encoding := detect_encoding(file, options.encoding)) == FALLBACK and not options.encoding:
-            warnings.append(f"the file is not UTF-8; reading it as {FALLBACK} (override with --encoding)")
-        text = wrapper = io.TextIOWrapper(file, encoding, newline="")
+        text = wrapper = open_csv(file, options)
         stack.callback(_release, wrapper)
     if not (options.header_line or options.columns) and is_influx(text):
         file.seek(-1, io.SEEK_END)

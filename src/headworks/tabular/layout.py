@@ -4,6 +4,7 @@
 """
 
 import csv
+import io
 import re
 import shlex
 from collections import Counter
@@ -12,6 +13,7 @@ from itertools import islice
 from typing import IO, NamedTuple
 
 from headworks.errors import Refused
+from headworks.foundation.text_encoding import Undecodable, open_text
 
 STRUCK = "\u0336"  # the combining stroke, which follows struck-through text of a workbook
 DELIMITERS = ";\t|,"
@@ -95,6 +97,14 @@ class TableLayout(NamedTuple):
         if row and row.line > self.data_line and not self.last_line and TOTAL.fullmatch(row.cells[0].strip()):
             hint = f"omit it with `--last-line {row.line - 1}`, or import it with `--last-line {row.line}`"
             raise Refused(f"line {row.line} looks like a totals row", hint=hint)
+
+
+def open_csv(file: IO[bytes], options: CsvOptions) -> io.TextIOWrapper:
+    """Open a seekable CSV file as text. Raises Refused."""
+    file.seek(0)
+    if file.read(4).startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")):
+        raise Refused("it is a workbook or a compressed file", hint="export the sheet as CSV, or unpack the file")
+    return open_text(file, options.encoding)
 
 
 def detect_layout(file: IO[str], options: CsvOptions, *, numbers_repeats: bool = False) -> TableLayout:
@@ -268,5 +278,6 @@ def _lines(file: IO[str]) -> Iterator[str]:
         if len(line) > LINE_CHARACTERS_MAX:
             raise Refused(f"line {number} is longer than {LINE_CHARACTERS_MAX:,} characters")
         if "\0" in line:
-            raise Refused(f"line {number} contains a NUL character", hint="repair the file, or specify --encoding")
+            hint = "repair the file, or specify its encoding, as in `--encoding utf-16` or `--encoding utf-16-le`"
+            raise Undecodable(f"line {number} contains a NUL character", hint=hint)
         yield line.removeprefix("\ufeff").removesuffix("\x1a")  # DOS programs end a file with Ctrl-Z

@@ -8,8 +8,7 @@ from typing import NamedTuple
 
 from headworks.errors import Refused
 from headworks.tabular.columns import Column, resolve_types
-from headworks.tabular.decoding import detect_encoding
-from headworks.tabular.layout import CsvOptions, detect_layout
+from headworks.tabular.layout import CsvOptions, detect_layout, open_csv
 
 Cells = dict[str, Decimal | bool | str | None]
 
@@ -43,7 +42,7 @@ def csv_options(options: Mapping[str, str]) -> CsvOptions:
 
 
 def _read(file: io.BytesIO, options: CsvOptions, is_string: Callable[[str], bool]) -> CsvTable:
-    text = io.TextIOWrapper(file, detect_encoding(file, options.encoding), newline="")
+    text = open_csv(file, options)
     layout = detect_layout(text, options)
     if unknown := {*options.strings} - {*layout.names}:
         raise Refused(f"it has no column {min(unknown)!r}", hint=f"the columns are {', '.join(layout.names)[:500]}")

@@ -82,6 +82,7 @@ def test_servers_deny_all_other_routes_secrets_and_releases(cluster: list[Site])
             assert request(box, a, route.method, re.sub(r"{.*?}", "x", route.path))[0] == 403, route.path
     for name, status in (("field", 200), ("office", 403)):
         assert request(box, a, "GET", f"/v1/apps/{name}/sources/1.tar.gz")[0] == status
+        assert request(box, a, "GET", f"/v1/apps/{name}/sources/1/lists")[0] == status
         assert request(box, a, "POST", f"/v1/nodes/secrets/{name}/read")[0] == status
     assert list(json.loads(request(box, a, "POST", "/v1/nodes/secrets", {})[1])["copies"]) == ["field"]
     wait_for(lambda: request(box, b, "POST", "/v1/nodes/secrets/field/read")[0] == 200, "a copy on each server")

@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +15,8 @@ from headworks.operations.releases.deployment import releases_of
 from headworks.operations.releases.fetching import fetch
 from support.cli import Site
 from support.machines import machines
+from support.modbus_fleet import modbus_fleet
+from support.platform_versions import earlier
 from support.waiting import wait_for
 
 SERVICE = "command: [sleep, '86400'], ready: spawned, upgrade: {healthy_for: 100ms}"
@@ -88,3 +91,45 @@ def test_fetching_a_release_again_keeps_the_directory_of_its_running_units(nodes
     task = FetchTask("f", release["number"], "1", release["digest"], "", "", 0, (("first", addresses["first"]),))
     fetch(Listener(print), client, task)
     assert Path(f"/proc/{edge.units()['valve']['pid']}/cwd/app.yaml").exists()
+
+
+LISTED_APP = """
+version: 2
+app: plant
+release: '1'
+build: [[touch, built]]
+stages:
+  meters: {from: 'modbus://*/1?every=200ms', hosts: 'csv:hosts.csv', tags: 'csv:tags.csv', to: readings, node: edge}
+"""
+
+
+@pytest.mark.slow
+def test_a_signed_release_keeps_lists_whose_encoding_was_detected(tmp_path: Path) -> None:
+    """Version 0.6.0 deploys the release. This version fetches, rebuilds and tests it."""
+    if not earlier(tmp_path / "old", "9fc39e59"):
+        pytest.skip("needs a clone that is not shallow")
+    with modbus_fleet(1) as fleet, machines("first", "edge") as (first, edge):
+        (app := tmp_path / "plant").mkdir()
+        (app / "app.yaml").write_text(LISTED_APP)
+        (app / "hosts.csv").write_text(f"Name;Host;Port\nKühler;127.0.0.1;{fleet.ports[0]}\n", "windows-1252")
+        (app / "tags.csv").write_text("Name;Table;Address;Type;Unit\nlevel;holding;0;uint16;m³\n", "utf-16")
+        archive = shutil.make_archive(str(tmp_path / "plant-1"), "zip", app)
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", tmp_path / "key"], check=True)
+        subprocess.run(["ssh-keygen", "-q", "-Y", "sign", "-f", tmp_path / "key", "-n", "file", archive], check=True)
+        for node in (first, edge):
+            (node.home / "modules").mkdir(exist_ok=True)
+            (node.home / "modules/allowed_signers").write_text(f"ann@example.org {(tmp_path / 'key.pub').read_text()}")
+        assert "hosts.csv: line 2 is not valid UTF-8" in first.hw("deploy", archive).err
+
+        old_hw = [sys.executable, "-c", "from headworks.cli.entry_point import run; run()"]
+        environment = first.environment(PYTHONPATH=str(tmp_path / "old/src"))
+        subprocess.run([*old_hw, "deploy", archive], env=environment, cwd=first.folder, check=True)
+
+        def readings() -> list[tuple[str, str, str]]:
+            devices = Client(edge.home).call("GET", "/v1/devices")["devices"]
+            return [(device["key"], item["field"], item["unit"]) for device in devices for item in device["readings"]]
+
+        wait_for(lambda: readings() == [("Kühler", "level", "m³")], "a reading on the other node")
+        for node in (first, edge):
+            assert node.hw("app", "rebuild", "plant").good().out == "rebuilt plant 1\n"
+        edge.hw("test", "--deployed", "plant").good()

@@ -161,6 +161,8 @@ CASES = [
     ("also produce the events", stage(LISTED), f"version: 2\n{stage(LISTED)}"),
     ("Python 3.15", stage("from: raw, to: out, plugin: scale"), COPY),
     ("Python 3.15", PYTHON_SERVICE % "python", PYTHON_SERVICE % ".venv/bin/python"),
+    ("read as UTF-8", stage("from: 'file:a.csv', to: out"), stage("from: 'file:a.csv?encoding=utf-16', to: out")),
+    ("read as UTF-8", query("select a from records join parts using (id)", "lookup: {parts: 'csv:a.csv'}"), COPY),
     ("asyncua 3", PYTHON_SERVICE % "python", PYTHON_SERVICE % "python3"),
     ("asyncua 3", PYTHON_SERVICE % "python", f"backup: {{to: /srv/backups}}\nservices: {{a: {{use: redis}}}}\n{COPY}"),
 ]

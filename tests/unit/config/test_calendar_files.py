@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.config import load
+from headworks.config import ConfigError, load
 from headworks.config.reading.platform_name import name_of_platform
 from headworks.model.scheduling.triggers import Cron
 
@@ -31,13 +31,23 @@ def test_a_calendar_file_without_dates_is_reported(tmp_path: Path, text: str, wa
     assert [warning.message for warning in load([tmp_path / "platform.yaml"]).warnings] == warnings
 
 
+@pytest.mark.parametrize(("encoding", "line"), [("windows-1252", 2), ("utf-16", 1)])
+def test_a_calendar_file_must_be_utf8(tmp_path: Path, encoding: str, line: int) -> None:
+    (tmp_path / "closed.txt").write_text("2099-12-24\n2099-12-25 Zoë's day\n", encoding)
+    (tmp_path / "platform.yaml").write_text(PLATFORM)
+    with pytest.raises(ConfigError) as error:
+        load(tmp_path)
+    assert error.value.errors[0].message == f"cannot read `closed.txt`: line {line} is not valid UTF-8"
+    assert error.value.errors[0].hint == "save the file as UTF-8"
+
+
 SAVED = "2099-12-25 Zoë's day\n2099-12-26\n"
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
 def test_calendar_files_tolerate_editor_formatting(tmp_path: Path, encoding: str, line_end: str) -> None:
-    """All files of a platform, as Notepad and PowerShell write them."""
+    """All files of a platform, as Notepad writes them."""
     (tmp_path / "closed.txt").write_bytes(SAVED.replace("\n", line_end).encode(encoding))
     (tmp_path / "platform.yml").write_bytes(PLATFORM.replace("\n", line_end).encode(encoding))
     loaded = load(tmp_path)

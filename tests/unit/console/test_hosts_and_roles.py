@@ -60,8 +60,10 @@ def test_proxy_headers_from_other_addresses_are_ignored(tmp_path: Path, client: 
 @pytest.mark.parametrize(("named", "seen"), [("127.0.0.1", "::ffff:127.0.0.1"), ("0:0:0:0:0:0:0:1", "::1")])
 def test_the_proxy_address_is_matched_in_any_notation(tmp_path: Path, named: str, seen: str) -> None:
     visitors = Visitors(Client(tmp_path), Settings(proxy=Proxy((named,))))
-    http = Request({"type": "http", "headers": [(b"x-forwarded-user", b"j\xfcrgen")], "client": (seen, 40000)})
+    http = Request({"type": "http", "headers": [(b"x-forwarded-user", "jürgen".encode())], "client": (seen, 40000)})
     assert asyncio.run(visitors.authenticate(http)).name == "jürgen"
+    http = Request({"type": "http", "headers": [(b"x-forwarded-user", b"j\xfcrgen")], "client": (seen, 40000)})
+    assert asyncio.run(visitors.authenticate(http)).name == r"j\xfcrgen"
 
 
 @pytest.mark.parametrize(

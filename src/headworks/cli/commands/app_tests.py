@@ -31,7 +31,7 @@ lazy from headworks.config.reading.locate import FILE_NAMES, file_in
 lazy from headworks.host.releases.folders import AppFolder
 lazy from headworks.host.releases.signatures import checked_archive
 lazy from headworks.operations.listener import Listener
-lazy from headworks.operations.releases.deployment import archive_source, platform_context
+lazy from headworks.operations.releases.deployment import archive_source, platform_context, with_stored_lists
 lazy from headworks.operations.releases.preparation import Source, Tested, run_tests
 lazy from headworks.operations.working_copy import has_app, offline_context
 lazy from headworks.pipeline_tests.discovery import files_in, is_test_file
@@ -114,6 +114,7 @@ def _test_app(cli: CliContext, source: str, units: tuple[str, ...], deployed: bo
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     if deployed or not path.exists():
         app_source = _current_release(client, source)
+        context = with_stored_lists(context, client, app_source.app, app_source.release)
     else:
         app_source = Source(path, os.path.normpath(source)) if path.is_dir() else archive_source(path)
     checked = (

@@ -17,7 +17,7 @@ from headworks.config.differences.compare import changed_release_settings
 from headworks.config.known_secrets import redactor_for_plan
 from headworks.errors import Error, Refused, from_dict
 from headworks.host.releases.folders import AppFolder
-from headworks.operations.releases.deployment import platform_context
+from headworks.operations.releases.deployment import platform_context, with_stored_lists
 from headworks.operations.releases.installations import with_variables
 from headworks.operations.releases.preparation import Source, load_shown
 from headworks.operations.releases.source_choices import continued
@@ -67,6 +67,7 @@ def _deployed_settings(cli: CliContext, app: str, release: str, context: Platfor
     if not release:
         return {}
     directory = (AppFolder(cli.home, app).versions / release).resolve()
+    context = with_stored_lists(context, cli.client(), app, release)
     return load_app(directory, context, Checks(environment=dict(os.environ))).release_settings(directory)
 
 

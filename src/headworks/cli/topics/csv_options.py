@@ -7,7 +7,7 @@ import click
 
 _OPTIONS = (
     click.option("--key-column", metavar="COLUMN", help="CSV: use this column as the record key."),
-    click.option("--encoding", metavar="NAME", help="CSV: character encoding (default: detected)."),
+    click.option("--encoding", metavar="NAME", help="CSV: character encoding, such as windows-1252 (default: UTF-8)."),
     click.option("--delimiter", metavar="CHAR", help="CSV: field delimiter (default: detected)."),
     click.option("--decimal", type=click.Choice([".", ","]), help="CSV: decimal separator (default: detected)."),
     click.option("--header-line", type=click.IntRange(min=1), metavar="N", help="CSV: line with the column names."),

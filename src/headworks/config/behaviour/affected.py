@@ -63,6 +63,14 @@ def uses_default(unit: UnitSpec, key: str, option: str) -> bool:
     return has_end(unit, key, lambda connector: option in connector.options, unless=option)
 
 
+def reads_text_without_encoding(unit: UnitSpec) -> bool:
+    """Whether a stage reads lines, or a CSV lookup, and states no `encoding`."""
+    lookups = unit.stage.lookups.values() if unit.stage else ()
+    if any(text.startswith("csv:") and "encoding=" not in text for text in lookups):
+        return True
+    return uses_default(unit, "from", "encoding") and not reads_devices(unit)
+
+
 def has_live_source(unit: UnitSpec) -> bool:
     """Whether the source of a stage cannot be replayed. Its only target is then a topic."""
     return has_end(unit, "from", lambda source: not source.replayable)

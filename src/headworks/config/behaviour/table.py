@@ -431,5 +431,12 @@ CHANGES = {  # by the release that made them
             affected.python_programs,
         ),
     ),
+    "0.7.0": (
+        BehaviourChange(
+            "encodings",
+            "text is read as UTF-8. For other files, add an option such as `encoding=windows-1252` to the address.",
+            units(affected.reads_text_without_encoding),
+        ),
+    ),
 }
 EDITION_CHANGES = tuple(change for changes in CHANGES.values() for change in changes if change.edition > 1)

@@ -13,7 +13,8 @@ from datetime import UTC, datetime, timedelta
 from operator import and_, or_
 
 from headworks.config.building.declared import Declared, NamedCalendars
-from headworks.config.reading.regular_files import decode_text, read_regular_file
+from headworks.config.reading.regular_files import read_regular_file
+from headworks.foundation.text_encoding import Undecodable, decode_utf8
 from headworks.schedules.calendar import (
     EVERY_DAY,
     NO_DAY,
@@ -158,12 +159,12 @@ def _file[T](declared: Declared, path: Path, name: str, read: Callable[[str], T]
         if len(data) > FILE_BYTES_MAX:
             declared.refuse(path, f"`{name}` is larger than {FILE_BYTES_MAX // 1024} KiB", "remove past years")
             return None
-        return read(decode_text(data))
+        return read(decode_utf8(data))
     except OSError as error:
         reason = (error.strerror or "unknown error").lower()
         declared.refuse(path, f"cannot read `{name}`: {reason}", "paths are relative to the file that contains them")
-    except UnicodeDecodeError:
-        declared.refuse(path, f"`{name}` is not valid UTF-8", "write one date per line, such as 2026-12-25")
+    except Undecodable as error:
+        declared.refuse(path, f"cannot read `{name}`: {error.message}", error.hint)
     except ValueError as error:
         refuse_text(declared, path, error, name)
     return None

@@ -5,7 +5,7 @@ Read next: `build.py`, which builds the unit's spec from this; `policies.py` for
 
 import os
 import re
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 
 from msgspec import Struct, field
@@ -21,6 +21,7 @@ from headworks.config.schema.validate import ValidationContext, find_node, repor
 from headworks.deprecations import ALL_COMMANDS, TLS_OPTIONS, Replaced, deprecated_commands
 from headworks.foundation.regexes import regex
 from headworks.model.specs import Kind
+from headworks.model.stage.specs import StoredLists
 from headworks.model.supervision.proxy import PORT_VARIABLE
 from headworks.schedules.calendar import Blackout, Calendar, begins_with_date, blackouts, dates, weekdays
 
@@ -72,6 +73,7 @@ class Declared(Struct, frozen=True):
     context: ValidationContext
     calendars: NamedCalendars = field(default_factory=NamedCalendars)  # calendars and blackouts that triggers may name
     edition: int = 1  # the `version` of its file
+    stored_lists: Callable[[], StoredLists | None] = lambda: None  # if the unit is part of a registered release
 
     @property
     def full_name(self) -> str:

@@ -13,7 +13,7 @@ from headworks.config.building.node_lists import AssignedRows, check_variables, 
 from headworks.config.schema.stages import Stage
 from headworks.connector_api.declaration import Connector, unresolved_options
 from headworks.connector_api.lists.dates import FROM, UNTIL
-from headworks.connector_api.lists.device_lists import DEVICES_MAX, UNIT_CHARS_MAX, Row, further, pack
+from headworks.connector_api.lists.device_lists import DEVICES_MAX, UNIT_CHARS_MAX, Row, further, pack, unpack
 from headworks.connector_api.lists.findings import Finding, Findings, line_of
 from headworks.connector_api.lists.formats import HostsFormat, check_other_columns
 from headworks.connector_api.lists.node_lists import ASSIGNED, VARIABLE_COLUMNS, grouped, with_placeholders
@@ -21,6 +21,7 @@ from headworks.connector_api.polling.fields import FIELDS_MAX
 from headworks.connector_api.registry import SOURCES
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
+from headworks.foundation.text_encoding import Undecodable
 from headworks.model.stage.specs import BY_NODE, ONLY_CHANGES, Address, NodeLists
 lazy from headworks.connector_api.lists.selection import PART_ROWS, division_hint
 
@@ -117,7 +118,7 @@ def _check_fleet(declared: Declared, devices: AssignedRows) -> None:
 def _build(declared: Declared, key: str, read: Callable[[], AssignedRows | None]) -> tuple[AssignedRows | None, str]:
     """The rows, or None after an error, and their packed form."""
     try:
-        assigned = read()
+        assigned = _read_or_restore(declared, key, read)
     except Refused as error:
         declared.refuse((key,), error.message, error.hint)
         return None, ""
@@ -126,6 +127,24 @@ def _build(declared: Declared, key: str, read: Callable[[], AssignedRows | None]
         declared.refuse((key,), message, "remove long columns, or divide it among several stages")
         return None, ""
     return assigned, packed
+
+
+def _read_or_restore(declared: Declared, key: str, read: Callable[[], AssignedRows | None]) -> AssignedRows | None:
+    """Read a list. If a registered release has a file that does not decode, return the rows that it has stored.
+
+    Its address may lack `encoding`, and cannot be corrected, because a release is immutable and may be signed.
+    """
+    try:
+        return read()
+    except Undecodable:
+        stored = declared.stored_lists()
+        if stored is None:
+            raise
+    selectors = stored.node_lists or NodeLists()
+    history = unpack(stored.dated_rows)
+    if key == "hosts":
+        return AssignedRows(unpack(stored.devices), selectors.devices_by, history)
+    return AssignedRows(unpack(stored.tags), selectors.tags_by, history)
 
 
 def _devices(

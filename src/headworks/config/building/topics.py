@@ -20,9 +20,10 @@ from headworks.config.building.converters import build_converters
 from headworks.config.building.declared import Declared
 from headworks.config.building.schema_evolution import incompatible_changes, unreadable_records
 from headworks.config.building.topic_settings import build_settings
-from headworks.config.reading.regular_files import decode_text, read_regular_file
+from headworks.config.reading.regular_files import read_regular_file
 from headworks.config.schema.topics import RecordSchema, Topic
 from headworks.foundation.control_characters import escape_controls
+from headworks.foundation.text_encoding import Undecodable, decode_utf8
 from headworks.home import Layout
 from headworks.model.records.record_schema import CONSTRAINTS, names_old_draft, schema_fault
 from headworks.model.records.schema_versions import VERSION, converters_for, parse_version
@@ -158,14 +159,14 @@ def _read(data: bytes) -> tuple[str, dict[str, Any]]:
     if len(data) > SCHEMA_BYTES_MAX:
         return f"the file is larger than {SCHEMA_BYTES_MAX} bytes", {}
     try:
-        schema = json.loads(text := decode_text(data))
+        schema = json.loads(text := decode_utf8(data))
     except json.JSONDecodeError as error:
         if not text.strip():
             return "the file is empty", {}
         offset = _fault_at(text, error)
         return f"line {text.count(chr(10), 0, offset) + 1}: {_json_fault(text, offset, error.msg)}", {}
-    except UnicodeDecodeError:
-        return "the file is not valid UTF-8", {}
+    except Undecodable as error:
+        return str(error), {}
     except ValueError:  # Python's limit for the digits of an integer
         return "a number has too many digits", {}
     if not isinstance(schema, dict):

@@ -22,10 +22,10 @@ from unicodedata import normalize
 from headworks.config.importers.keys import Key, normalize_path
 from headworks.config.importers.unit_files import template_of
 from headworks.config.reading.diagnostics import Location, Report
-from headworks.config.reading.regular_files import decode_text
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX
 from headworks.errors import NotFound, Refused
+from headworks.foundation.text_encoding import Undecodable, decode_utf8
 from headworks.native.accounts import account_named
 from headworks.native.paths import is_rooted
 
@@ -193,6 +193,6 @@ def read_file(path: str) -> ForeignFile:
     if len(data) > TEXT_BYTES_MAX:
         raise Refused(f"cannot read {path}: it is larger than {TEXT_BYTES_MAX // 1024**2} MiB")
     try:
-        return ForeignFile(path, decode_text(data))
-    except UnicodeDecodeError:
-        raise Refused(f"cannot read {path}: it is not valid UTF-8", hint="save it as UTF-8") from None
+        return ForeignFile(path, decode_utf8(data))
+    except Undecodable as error:
+        raise Refused(f"cannot read {path}: {error.message}", hint=error.hint) from None

@@ -12,7 +12,6 @@ import re
 from collections.abc import Sequence
 
 from headworks.config.reading.locate import file_of
-from headworks.config.reading.regular_files import decode_text
 from headworks.errors import Error, Refused
 from headworks.model.limits import NAME
 lazy from headworks.config.reading.diagnostics import Report
@@ -53,7 +52,7 @@ def _validate_name(name: str, file: str) -> str:
 def _name_in_head(file: str) -> str:
     """The name, if only simple `key: value` lines precede it; else empty."""
     head = _text(file, _HEAD_BYTES)
-    lines = iter(decode_text(head, "replace").splitlines())
+    lines = iter(head.decode("utf-8-sig", "replace").splitlines())
     for line in lines:
         if match := _NAME_LINE.fullmatch(line):
             following = next((line for line in lines if line.strip()), None)

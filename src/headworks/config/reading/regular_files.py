@@ -1,21 +1,14 @@
-"""Reads and decodes the files that a configuration refers to, without blocking on a pipe that has no writer.
+"""Reads the files that a configuration refers to, without blocking on a pipe that has no writer.
 
 Called by `layers.py` for includes, and by `config/building/calendars.py` for files of dates.
 """
 
-import codecs
 import errno
 import os
 import stat
 
 from headworks.config.reading.confinement import check_readable
 from headworks.native.files import O_NONBLOCK, open_descriptor
-
-
-def decode_text(data: bytes, errors: str = "strict") -> str:
-    """Decode UTF-8 with or without a BOM, or UTF-16 with a BOM, which PowerShell writes."""
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return data.decode("utf-16" if is_utf16 else "utf-8-sig", errors)
 
 
 def read_regular_file(path: str, bytes_max: int) -> bytes:

@@ -6,8 +6,8 @@ Reading a FIFO waits for its writer, because some secret managers deliver values
 from pathlib import Path
 
 from headworks.config.reading.confinement import check_readable
-from headworks.config.reading.regular_files import decode_text
 from headworks.errors import Refused
+from headworks.foundation.text_encoding import Undecodable, decode_utf8
 
 FILE_BYTES_MAX = 64 * 1024
 
@@ -26,9 +26,9 @@ def read_text(path: Path, kind: str, *, is_password: bool = False) -> str | None
     if len(data) > FILE_BYTES_MAX:
         raise Refused(f"cannot use the {kind}: it is larger than {FILE_BYTES_MAX // 1024} KiB")
     try:
-        text = decode_text(data)
-    except UnicodeDecodeError:
-        raise Refused(f"cannot use the {kind}: it is not valid UTF-8") from None
+        text = decode_utf8(data)
+    except Undecodable as error:
+        raise Refused(f"cannot use the {kind}: {error.message}", hint=error.hint) from None
     if "\0" in text:
         raise Refused(f"cannot use the {kind}: it contains a NUL byte")
     return text.removesuffix("\n").removesuffix("\r")

@@ -21,8 +21,8 @@ import yaml
 from msgspec import Struct, field
 
 from headworks.config.reading.diagnostics import Location, Report
-from headworks.config.reading.regular_files import decode_text
 from headworks.config.reading.syntax_errors import ODD, ODD_SPACE, explain
+from headworks.foundation.text_encoding import Undecodable, decode_utf8
 
 TEXT_BYTES_MAX = 16 * 1024 * 1024
 NODES_MAX = 1_000_000
@@ -147,10 +147,9 @@ def read(text: str | bytes, file: str, report: Report, *, merge_keys: bool = Fal
         )
         return None
     try:
-        source = decode_text(text)
-    except UnicodeDecodeError as error:
-        line = text.count(b"\n", 0, error.start) + 1
-        report.add(Location(file, line), "this line is not valid UTF-8", "save the file as UTF-8")
+        source = decode_utf8(text)
+    except Undecodable as error:
+        report.add(Location(file, error.detail["line"]), "this line is not valid UTF-8", error.hint)
         return None
     report.lines[file] = re.split(r"\r\n|[\r\n\x85\u2028\u2029]", source)
     builder = _Builder(file, report, merge_keys)
@@ -176,7 +175,7 @@ def read(text: str | bytes, file: str, report: Report, *, merge_keys: bool = Fal
 def top_scalar(text: bytes, key: str) -> str:
     """The value of a top-level key; empty if it has none or if an error precedes it. Later errors are ignored."""
     try:
-        events = yaml.parse(decode_text(text), Loader=yaml.CLoader)
+        events = yaml.parse(decode_utf8(text), Loader=yaml.CLoader)
         root = next(event for event in events if isinstance(event, yaml.NodeEvent))
         while isinstance(root, yaml.MappingStartEvent) and isinstance(name := next(events), yaml.NodeEvent):
             _skip(name, events)
@@ -184,7 +183,7 @@ def top_scalar(text: bytes, key: str) -> str:
             if isinstance(name, yaml.ScalarEvent) and name.value == key:
                 return _scalar_text(value)
             _skip(value, events)
-    except UnicodeDecodeError, StopIteration, yaml.YAMLError:
+    except Undecodable, StopIteration, yaml.YAMLError:
         pass
     return ""
 

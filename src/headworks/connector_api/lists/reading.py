@@ -18,6 +18,7 @@ from headworks.connector_api.lists.selection import matching_rows, select_device
 from headworks.connector_api.lists.sheets import CELL_CHARS_MAX, WORKBOOK, read_sheet
 from headworks.connector_api.lists.titles import OTHER, Vocabulary, is_hex_title, normal_title, title_key
 from headworks.errors import Refused
+from headworks.foundation.text_encoding import Undecodable
 from headworks.model.stage.specs import Address
 from headworks.tabular.columns import Column, resolve_types
 from headworks.tabular.layout import STRUCK, CsvRow, Sheet
@@ -38,7 +39,7 @@ _SKIP_HINT = "correct it, or omit rows with an option such as `skip=7,20-25`"
 def read_list(
     content: bytes, address: Address, list_format: ListFormat, findings: Findings, dates: ListDates | None = None
 ) -> dict[int, Row]:
-    """The rows by line. Reading continues after an error, to find the others."""
+    """The rows by line. Reading continues after an error, to find the others. Raises Undecodable."""
     try:
         table = _read_table(content, address, list_format, findings, dates)
         if dates and dates.is_dated:
@@ -54,6 +55,9 @@ def read_list(
                 _drop_repeated(table)
             resolve_names(table, list_format)
             select_part(table)
+    except Undecodable as error:
+        message = f"cannot use {address.place}: {error.message}"
+        raise Undecodable(message, hint=with_address_options(error.hint)) from None
     except Refused as error:
         findings.refuse(error.message, with_address_options(error.hint))
         return {}

@@ -11,8 +11,15 @@ from headworks.connector_api.lists.device_lists import TAGS_MAX
 from headworks.connector_api.lists.titles import normal_title, title_key
 from headworks.errors import Refused
 from headworks.model.stage.specs import Address
-from headworks.tabular.decoding import detect_encoding
-from headworks.tabular.layout import DELIMITERS, CsvOptions, CsvRow, Sheet, read_rows, read_rows_with_stray_quotes
+from headworks.tabular.layout import (
+    DELIMITERS,
+    CsvOptions,
+    CsvRow,
+    Sheet,
+    open_csv,
+    read_rows,
+    read_rows_with_stray_quotes,
+)
 from headworks.tabular.tables import csv_options
 lazy from headworks.tabular.workbooks import read_workbook
 
@@ -57,8 +64,7 @@ def read_sheet(content: bytes, address: Address, known: Collection[str], usual_s
 def _csv_rows(content: bytes, options: CsvOptions, known: Collection[str]) -> tuple[str, list[CsvRow]]:
     if content.startswith(b"PK\x03\x04"):
         raise Refused("it is a workbook or a compressed file", hint="write `xlsx:FILE`, or export the sheet as CSV")
-    file = io.BytesIO(content)
-    text = io.TextIOWrapper(file, detect_encoding(file, options.encoding), newline="")
+    text = open_csv(io.BytesIO(content), options)
 
     def rank(delimiter: str) -> tuple[int, int]:
         score, header = _find_header(read_rows(text, delimiter, options.last_line, strict=False), options, known)

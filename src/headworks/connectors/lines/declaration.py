@@ -152,7 +152,7 @@ _ROW_OPTIONS = {
     "columns": Option(_check_columns, "The names of the CSV columns, separated by commas", "the header"),
     "delimiter": Option(_check_delimiter, "Of CSV; `\\t` is a tab, and `%20` a run of spaces", "detected"),
     "decimal": Option(choice("decimal", ".", ","), "The decimal separator", "detected"),
-    "encoding": Option(_check_encoding, "Such as `windows-1250`", "UTF-8, Windows-1252, or by byte order mark"),
+    "encoding": Option(_check_encoding, "Such as `windows-1252` or `utf-16`", "[UTF-8](#encodings)"),
 }
 _FILE_OPTIONS = {
     **_ROW_OPTIONS,

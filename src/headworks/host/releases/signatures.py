@@ -12,7 +12,6 @@ Used by `operations/releases/deployment.py`, and by `operations/releases/fetchin
 """
 
 import base64
-import codecs
 import hashlib
 import os
 import re
@@ -23,6 +22,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from headworks.errors import Denied, NotFound, Refused
+from headworks.foundation.text_encoding import Undecodable, decode_utf8
 from headworks.home import apps_directory
 from headworks.host.releases.folders import CHECKSUM, SIGNATURE, ReleaseFolder
 from headworks.native.files import O_NONBLOCK, open_descriptor
@@ -79,8 +79,11 @@ def _expected_sum(archive: Path) -> str:
     except OSError as error:
         problem = f"{path.name} is unreadable ({(error.strerror or 'unknown error').lower()})"
         raise Refused(f"cannot deploy {archive.name}: {problem}", hint=hint, code="bad_checksum") from None
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell
-    text = data.decode("utf-16", "replace") if is_wide else data.decode("utf-8-sig", "surrogateescape")
+    try:
+        text = decode_utf8(data)
+    except Undecodable as error:
+        message = f"cannot deploy {archive.name}: in {path.name}, {error.message}"
+        raise Refused(message, hint=error.hint, code="bad_checksum") from None
     lines = [line.strip() for line in re.split(r"[\r\n\0]", text)]  # `sha256sum --zero`
     matches = [match for line in lines for form in _FORMS if (match := form.fullmatch(line))]
     if len(matches) > 1:  # a single checksum is accepted even if the archive was renamed

@@ -61,6 +61,22 @@ class NodeLists(msgspec.Struct, frozen=True):
     is_idle: bool = False  # in a run: there is nothing to read on this node
 
 
+class StoredLists(msgspec.Struct, frozen=True):
+    """The `hosts` and `tags` of a stage, as its release was registered. The fields are those of `StageSpec`."""
+
+    devices: str = ""
+    tags: str = ""
+    dated_rows: str = ""
+    node_lists: NodeLists | None = None
+
+
+class ReleaseLists(msgspec.Struct, frozen=True):
+    """Response of GET /v1/apps/{app}/sources/{release}/lists. `stages` is keyed by their short names."""
+
+    stages: dict[str, StoredLists]
+    schema: str = "hw.release-lists/1"
+
+
 class StageSpec(msgspec.Struct, frozen=True):
     """The configuration of a stage. Addresses may contain `${…}` until it starts."""
 

@@ -7,6 +7,7 @@ it deletes backups.
 import hashlib
 import os
 import re
+from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -18,6 +19,7 @@ from msgspec.structs import replace
 from headworks.config.outbound import outbound_variables, pending_outbound, read_outbound
 from headworks.errors import Corrupt, NotFound, Refused
 from headworks.foundation import files
+from headworks.foundation.text_encoding import Undecodable, decode_utf8
 from headworks.home import Layout
 from headworks.host.offsite_status import Keyring, read_status
 from headworks.model.limits import NAME
@@ -154,13 +156,15 @@ def read_kit(file: Path) -> Kit | None:
     """Text around the kit is ignored. Returns None for other files, such as archives. Raises Corrupt."""
     with file.open("rb") as source:
         content = source.read(KIT_BYTES_MAX)
-    for encoding in ("utf-8-sig", "utf-16"):  # a kit travels through editors and password managers
-        text = content.decode(encoding, errors="replace").strip()
-        if text.startswith("{") or ("hw.recovery-kit" in text and "\0" not in text):
-            text = text[max(0, text.find("{")) : text.rfind("}") + 1]
-            break
-    else:
+    visible = content.removeprefix(BOM_UTF8).replace(b"\0", b"").lstrip()
+    is_archive = b"\0\0\0\0" in content  # which may contain a kit
+    if is_archive or not (visible.startswith(b"{") or b"hw.recovery-kit" in visible):
         return None
+    try:
+        text = decode_utf8(content)
+    except Undecodable as error:
+        raise Corrupt(f"cannot read the recovery kit {file}: {error.message}", hint=error.hint) from None
+    text = text[max(0, text.find("{")) : text.rfind("}") + 1]
     hint = "use the complete output of `hw backup --kit`"
     try:
         kit = msgspec.json.decode(text, type=Kit)

@@ -12,6 +12,7 @@ from functools import cache, partial
 from itertools import product
 from pathlib import Path
 from typing import cast
+from urllib.parse import quote
 
 import msgspec
 
@@ -38,6 +39,7 @@ from headworks.model.changes import SettingChange
 from headworks.model.cluster.placement import Node
 from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.stage.specs import ReleaseLists, StoredLists
 from headworks.model.supervision.routes import public_urls
 from headworks.nodes.identity import load
 from headworks.operations.listener import Listener
@@ -85,6 +87,17 @@ def platform_context(client: Client) -> PlatformContext:
         pull_secrets=partial(pull_secrets, client),
         find_installation=partial(installation_of, client),
     )
+
+
+def with_stored_lists(context: PlatformContext, client: Client, app: str, release: str) -> PlatformContext:
+    """The context in which a release of this node is loaded again."""
+
+    @cache
+    def stored_lists() -> Mapping[str, StoredLists]:
+        response = client.call("GET", f"/v1/apps/{app}/sources/{quote(release)}/lists")
+        return msgspec.convert(response, ReleaseLists).stages
+
+    return replace(context, stored_lists=stored_lists)
 
 
 def pull_secrets(client: Client, app: str, names: Set[str], generated: Set[str]) -> None:

@@ -8,7 +8,7 @@ import shutil
 import tempfile
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from urllib.parse import quote
 
@@ -26,6 +26,7 @@ from headworks.host.releases.folders import SIGNATURE, AppFolder
 from headworks.host.releases.shared_sources import ARCHIVE, NOTE, SourceNote
 from headworks.host.releases.signatures import checked_archive
 from headworks.model.cluster.assignments import FetchTask
+from headworks.model.stage.specs import ReleaseLists, StoredLists
 from headworks.nodes.download import download
 from headworks.nodes.identity import Identity, Peer, load
 from headworks.operations.listener import Listener
@@ -48,7 +49,7 @@ def fetch(listener: Listener, client: Client, task: FetchTask) -> None:
     apps = Path(apps_directory(client.home))
     apps.mkdir(mode=0o755, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".fetched.", dir=apps) as scratch:
-        archive, note = _download(listener, client.home, identity, task, Path(scratch))
+        archive, note, holder = _download(listener, client.home, identity, task, Path(scratch))
         shown = f"{task.app} {task.name}"
         source = Source(archive, shown, origin=task.source, app=task.app, again=note.again, release=task.name)
         source = replace(source, digest=task.digest, signature=note.signature, images=note.images)
@@ -62,6 +63,7 @@ def fetch(listener: Listener, client: Client, task: FetchTask) -> None:
             may_run_here=may_run_here,
             installation=task.installation,
             running_units=_running_units(client) if identity.edge else None,
+            stored_lists=cache(partial(_download_lists, identity, holder, task, Path(scratch))),
         )
         prepared = prepare(source, context, partial(_known_releases, client, task), listener)
     release = prepared.release
@@ -96,7 +98,7 @@ def _known_releases(client: Client, task: FetchTask, app: str) -> dict[str, str]
 
 def _download(
     listener: Listener, home: Path, identity: Identity, task: FetchTask, scratch: Path
-) -> tuple[Path, SourceNote]:
+) -> tuple[Path, SourceNote, Peer]:
     """Download the source from the first node that can send it, resuming an interrupted download.
 
     Each node packs its own archive, so a partial file can be completed only from the same node.
@@ -119,7 +121,7 @@ def _download(
             if task.source.startswith(FROM_ARCHIVE):
                 _check_signature(home, archive, decoded.signature)
             shutil.rmtree(downloads.parent)
-            return archive, decoded
+            return archive, decoded, Peer(name, address)
         except (Error, msgspec.DecodeError) as error:
             failure = (
                 error if isinstance(error, Error) else Unavailable(f"cannot read the response from {name}: {error}")
@@ -129,6 +131,13 @@ def _download(
             listener.step(str(failure))
             last = last if isinstance(last, (Denied, Unavailable)) else failure  # these matter more than NotFound
     raise last
+
+
+def _download_lists(identity: Identity, holder: Peer, task: FetchTask, scratch: Path) -> dict[str, StoredLists]:
+    """Download the lists of a release's stages from the node that has sent its source."""
+    path = scratch / "lists"
+    download(identity, holder, f"/v1/apps/{quote(task.app)}/sources/{quote(task.name)}/lists", path)
+    return msgspec.json.decode(path.read_bytes(), type=ReleaseLists).stages
 
 
 def _partial_downloads(home: Path, task: FetchTask) -> Path:

@@ -31,7 +31,7 @@ from headworks.host.releases.sources import copy_source
 from headworks.native.locks import lock_file, open_lock
 from headworks.operations.listener import Listener
 from headworks.operations.releases.build_account import check_owner, network_settings
-from headworks.operations.releases.deployment import failure_text, platform_context
+from headworks.operations.releases.deployment import failure_text, platform_context, with_stored_lists
 from headworks.operations.releases.installations import installation_of
 from headworks.operations.releases.preparation import Source, build_in_place, record_success
 
@@ -115,6 +115,7 @@ class Rebuild:
         app, release, context = self._app, self._release, platform_context(self._client)
         context = dataclasses.replace(context, platform=with_remote_services(context.platform, app, release))
         context = dataclasses.replace(context, installation=installation_of(self._client, app.name, release))
+        context = with_stored_lists(context, self._client, app.name, release)
         is_built = bool(build_directory(app, release))
         names, built_at = source_of(app, release) if is_built else ([], 0.0)
         folder = ReleaseFolder.create(Path(context.home))

@@ -291,7 +291,7 @@ def test_topic_file_and_missing_data_triggers_produce_a_message() -> None:
     assert [item.title for item in without_records("main/alert", ["main/load#5"])] == ["load#5 has ended"]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_url_and_header_files_tolerate_editor_formatting(tmp_path: Path, encoding: str) -> None:
     url, headers = tmp_path / "url", tmp_path / "headers"
     with http_server() as server:

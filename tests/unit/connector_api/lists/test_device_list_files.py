@@ -33,7 +33,12 @@ def addresses(stage: Any) -> dict[str, Any]:
 def test_a_german_excel_export_is_parsed(tmp_path: Path, encoding: str) -> None:
     content = "Zähler;;;;\r\n;;;;\r\nName;IP address;Unit ID;Rated kW;Cost centre\r\n"
     content += "Kühler\xa01;192.168.100.101;2;7,5;0410\r\n007;gw:1502;;11;4711\r\n;;;;\r\n"
-    stage = stage_of(tmp_path, HOSTS, content, encoding)
+    if encoding != "utf-8-sig":
+        with pytest.raises(ConfigError) as error:
+            stage_of(tmp_path, HOSTS, content, encoding)
+        assert error.value.errors[0].message == "cannot use list.csv: line 1 is not valid UTF-8"
+        assert f"`?encoding={encoding}`" in error.value.errors[0].hint
+    stage = stage_of(tmp_path, HOSTS.replace("list.csv", f"list.csv?encoding={encoding}"), content, encoding)
     assert addresses(stage) == {"Kühler 1": ("192.168.100.101", 503, 2), "007": ("gw", 1502, 4)}
     assert [(row["rated_kw"], row["cost_centre"]) for row in unpack(stage.devices)] == [(7.5, "0410"), (11, "4711")]
 

@@ -592,10 +592,66 @@ def test_start_newest_skips_only_the_rows_before_the_first_start(
 ) -> None:
     content = end.join(["n,m", "1,11", "2,2", "3,3", ""]).encode(encoding)
     (tmp_path / "a.csv").write_bytes(content[: content.index(b"2") + 2])
-    stage = follow("*.csv", start="newest")
+    stage = follow(f"*.csv?encoding={encoding}", start="newest")
     (tmp_path / "a.csv").write_bytes(content)
     stage.restart()
     assert [row["n"] for row in stage.run()] == [2, 3]
+
+
+def set_option(stage: Following, option: str) -> None:
+    stage.spec = replace(stage.spec, source=f"{stage.spec.source.partition('?')[0]}?{option}")
+    stage.restart()
+
+
+@pytest.mark.parametrize("end", ["\n", "\r", "\r\n"])
+def test_a_file_waits_at_an_undecodable_line_until_it_has_an_encoding(follow: Follow, end: str) -> None:
+    stage = follow("a.csv")
+    notes = ["plain " * 10] * 5000 + ["21 °C", "last"]
+    stage.append("a.csv", end.join(["n,note", *(f"1,{note}" for note in notes), ""]).encode("windows-1252"))
+    assert len(stage.run()) == 5000
+    assert "a.csv: line 5002 is not valid UTF-8" in stage.source.warning
+    assert "encoding=windows-1252" in stage.source.warning
+    stage.restart()
+    assert len(stage.run()) == 5000
+    set_option(stage, "encoding=windows-1252")
+    assert [row["note"] for row in stage.run()] == [note.strip() for note in notes]
+    assert not (stage.dead_letters or stage.incidents or stage.source.warning)
+
+
+def test_a_line_that_violates_the_stated_encoding_is_a_dead_letter(follow: Follow) -> None:
+    stage = follow("a.log?encoding=utf-8")
+    stage.append("a.log", b"1\n\xff2\n3\n")
+    assert stage.run() == ["1", "3"]
+    assert [record.value for record in stage.dead_letters] == [b"\xff2"]
+
+
+@pytest.mark.parametrize(
+    ("name", "encoding", "stated"),
+    [
+        ("a.csv", "windows-1252", ""),
+        ("a.csv", "windows-1252", "?encoding=utf-8"),
+        ("a.csv", "utf-16", ""),
+        ("a.log", "utf-16", ""),
+        ("a.log", "utf-16-le", ""),
+        ("a.log", "utf-16", "?encoding=windows-1252"),
+        ("a.log", "utf-16", "?encoding=utf-16-be"),
+        ("a.csv", "utf-8-sig", "?encoding=windows-1252"),
+    ],
+)
+def test_a_position_survives_a_wrong_encoding(follow: Follow, name: str, encoding: str, stated: str) -> None:
+    """Releases that detected the encoding have stored such positions for addresses without the option."""
+    content = "n,°C\n1,20\n2,21\n".encode(encoding)
+    first_part = "n,°C\n1,20\n".encode(encoding)
+    stage = follow(f"{name}?encoding={encoding}")
+    stage.append(name, first_part)
+    stored = stage.run()
+    set_option(stage, stated.removeprefix("?"))
+    stage.append(name, content.removeprefix(first_part))
+    assert stage.run() == stored
+    assert f"{name}: line 1 is " in stage.source.warning and "encoding" in stage.source.warning
+    set_option(stage, f"encoding={encoding}")
+    assert stage.run() == [*stored, {"n": 2, "°C": 21} if name == "a.csv" else "2,21"]
+    assert not (stage.dead_letters or stage.incidents or stage.source.warning)
 
 
 def test_the_superseded_files_of_a_logger_are_history(follow: Follow) -> None:

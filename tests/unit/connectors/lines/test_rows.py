@@ -31,11 +31,11 @@ GERMAN = "at;°C\r\n08:00;1,5\r\n08:01;-2,25\r\n"
         (PLAIN.encode(), ""),
         (PLAIN.encode("utf-8-sig"), ""),
         (PLAIN.replace("\n", "\r").encode(), ""),
-        (PLAIN.replace(",", "\t").encode("utf-16"), ""),
+        (PLAIN.replace(",", "\t").encode("utf-16"), "?encoding=utf-16"),
         (PLAIN.encode("utf-16-be"), "?encoding=utf-16-be"),
         (PLAIN.encode("cp850"), "?encoding=cp850"),
         (PLAIN.replace(",", "   ").encode(), "?delimiter=%20"),
-        (GERMAN.encode("cp1252"), ""),
+        (GERMAN.encode("cp1252"), "?encoding=windows-1252"),
         (f"Boiler house\nLogger;A7\n\n{GERMAN}".encode(), "?header_line=4"),
         (f"Boiler house\n\n{GERMAN}".encode(), ""),
         (PLAIN.replace("\n08:01", "\n\nat,°C\n,\n08:01").encode(), ""),
@@ -222,6 +222,13 @@ def test_a_line_that_does_not_match_causes_no_backtracking() -> None:
 def test_an_instrument_never_stores_a_torn_line(arrivals: list[tuple[int, bytes]], stored: list[bytes]) -> None:
     lines = LineBuffer(RowReader(parse_address("tcp://scale:1")), 0, trusts_start=False)
     assert [row.value for at_s, data in arrivals for row in lines.add(data, at_s) if not row.fault] == stored
+
+
+def test_an_undecodable_line_of_an_instrument_is_a_dead_letter() -> None:
+    lines = LineBuffer(RowReader(parse_address("tcp://scale:1")), 0, trusts_start=True)
+    bad, good = lines.add(b"21 \xb0C\n22\n", 1)
+    assert bad.value == b"21 \xb0C" and "encoding=windows-1252" in bad.fault
+    assert good.value == b"22" and not good.fault
 
 
 def test_a_failed_read_of_a_sensor_is_a_bad_reading(tmp_path: Path) -> None:

@@ -59,7 +59,7 @@ def parquet(*, int96=False, **columns):
         ),
         (
             "Logger\n\nDate\tTime\tm\tWh\n2.3.26\t01:00\ta\t1500\n2.3.26\t01:00\tb\t2000".encode("utf-16"),
-            {"fields": ("key=m", 'time=format="%d.%m.%y %H:%M"', "kwh=Wh * 0.001")},
+            {"encoding": "utf-16", "fields": ("key=m", 'time=format="%d.%m.%y %H:%M"', "kwh=Wh * 0.001")},
         ),
         (
             parquet(

@@ -27,10 +27,8 @@ def checked(folder: Path, checksum: bytes) -> str:
         f"{SUM} *dist/renamed.tgz\r\n".encode(),
         f"SHA256 (shop 1.tgz) = {SUM}\n".encode(),
         f"SHA2-256(shop 1.tgz)= {SUM}\n".encode(),
-        f"{SUM.upper()}\r\n".encode("utf-16"),
-        f"\r\nAlgorithm  Hash  Path\r\n---------  ----  ----\r\nSHA256     {SUM.upper()}  C:\\Us...\r\n".encode(
-            "utf-16"
-        ),
+        f"{SUM.upper()}\r\n".encode("utf-8-sig"),
+        f"\r\nAlgorithm  Hash  Path\r\n---------  ----  ----\r\nSHA256     {SUM.upper()}  C:\\Us...\r\n".encode(),
         f"Algorithm : SHA256\r\nHash      : {SUM.upper()}\r\nPath      : C:\\dist\\shop 1.tgz\r\n".encode(),
         f"SHA256  {OTHER}  C:\\dist\\shop 2.tgz\r\nSHA256  {SUM}  C:\\dist\\shop 1.tgz\r\n".encode(),
         f"SHA256 hash of shop 1.tgz:\r\n{SUM}\r\nCertUtil: -hashfile command completed successfully.\r\n".encode(),
@@ -55,6 +53,11 @@ def test_a_checksum_mismatch_is_refused(tmp_path: Path, checksum: str) -> None:
     with pytest.raises(Refused, match="SHA-256"):
         checked(tmp_path, checksum.encode())
     assert not list(tmp_path.glob("modules/*"))
+
+
+def test_a_checksum_file_must_be_utf8(tmp_path: Path) -> None:
+    with pytest.raises(Refused, match=r"line 1 is not valid UTF-8 \(save the file as UTF-8"):
+        checked(tmp_path, SUM.encode("utf-16"))
 
 
 def test_a_checksum_that_cannot_be_read_is_not_skipped(tmp_path: Path) -> None:

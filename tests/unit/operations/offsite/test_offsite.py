@@ -162,7 +162,7 @@ def test_attachments_hold_named_and_default_files(tmp_path: Path) -> None:
         assert (later.lasting_content == attached.lasting_content) == is_current
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_recovery_kit_tolerates_editor_formatting_but_not_corruption(tmp_path: Path, encoding: str) -> None:
     kit, file = Kit(SCHEMA, "plant", "plant", {"RESTIC_REPOSITORY": "/é", "RESTIC_PASSWORD": "x"}), tmp_path / "kit"
     content = f"# plant\r\n```json\r\n{kit.text()}\r\n```".encode(encoding)
@@ -174,6 +174,13 @@ def test_a_recovery_kit_tolerates_editor_formatting_but_not_corruption(tmp_path:
         file.write_bytes(content[:position] + generator.randbytes(2) + content[position + generator.randrange(9) :])
         with suppress(Corrupt):
             assert (damaged := read_kit(file)) is None or damaged.env["RESTIC_REPOSITORY"]
+
+
+def test_a_recovery_kit_must_be_utf8(tmp_path: Path) -> None:
+    kit = Kit(SCHEMA, "plant", "plant", {"RESTIC_REPOSITORY": "/r", "RESTIC_PASSWORD": "x"})
+    (tmp_path / "kit").write_text(kit.text(), "utf-16")
+    with pytest.raises(Corrupt, match=r"line 1 is not valid UTF-8 \(save the file as UTF-8"):
+        read_kit(tmp_path / "kit")
 
 
 def test_overdue_offsite_work_raises_conditions(tmp_path: Path) -> None:

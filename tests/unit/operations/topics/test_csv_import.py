@@ -25,7 +25,8 @@ def test_every_dialect_gives_the_same_records(encoding, delimiter, decimal, titl
     text = io.StringIO()
     rows = [["01067", 'Größe; "a",\nb', f"-4{decimal}5", "TRUE"], [], ["", "", "", ""], ["10115", "NA", "NA", ""]]
     csv.writer(text, delimiter=delimiter).writerows([*titles, ["zip", "note", "°C", "ok"], *rows])
-    assert parse(text.getvalue().encode(encoding)) == [
+    option = None if encoding.startswith("utf-8") else encoding
+    assert parse(text.getvalue().encode(encoding), encoding=option) == [
         {"zip": "01067", "note": 'Größe; "a",\nb', "°C": -4.5, "ok": True},
         {"zip": "10115", "note": "NA", "°C": None, "ok": None},
     ]
@@ -61,6 +62,9 @@ def test_csv_values_are_parsed(content, record):
         ("a,b\n1,2a\n3,4", "--string", {"strings": ("b",)}, {"a": 3, "b": "4"}),
         ("name\nx, y\nv, w", "--delimiter", {"delimiter": ";"}, {"name": "v, w"}),
         ("a,b\nнасос,1".encode("cp1251"), "--encoding", {"encoding": "cp1251"}, {"a": "насос", "b": 1}),
+        ("a,b\n°C,1".encode("cp1252"), "--encoding windows-1252", {"encoding": "windows-1252"}, {"a": "°C", "b": 1}),
+        ("a,b\nx,1".encode("utf-16"), "--encoding utf-16", {"encoding": "utf-16"}, {"a": "x", "b": 1}),
+        ("a,b\nx,1".encode("utf-16-le"), "--encoding utf-16-le", {"encoding": "utf-16-le"}, {"a": "x", "b": 1}),
     ],
 )
 def test_the_suggested_option_resolves_an_ambiguous_file(content, option, options, last):
@@ -74,6 +78,14 @@ def test_the_suggested_option_resolves_an_ambiguous_file(content, option, option
 def test_a_damaged_last_line_is_rejected(last):
     with pytest.raises(Refused, match="line 5002"):
         parse("a,b\n" + "1,2\n" * 5000 + last)
+
+
+@pytest.mark.parametrize("end", [b"\n", b"\r", b"\r\n"])
+@pytest.mark.parametrize("last", [b"3,\xb0C", "3,°".encode()[:-1]])
+def test_an_undecodable_line_is_named_before_any_record_is_read(end, last):
+    content = b"\xef\xbb\xbfa,b" + end + (b"1,2" + end) * 300_000 + last
+    with pytest.raises(Refused, match="line 300002 is not valid UTF-8"):
+        CsvTable(io.BytesIO(content), CsvOptions())
 
 
 def test_random_input_gives_json_or_an_error():

@@ -39,7 +39,7 @@ def joiner(address, sql=JOIN):
 def test_a_spreadsheet_keeps_its_types(file):
     file.write_bytes("Meter;Site;Zip;Price;On\r\n17;Köln ;01067;2,0;TRUE\r\n".encode("cp1252"))
     sql = 'select site as site, zip as zip, 1 / price as x, "on" as "on" from records join sites on meter = key'
-    (row,) = joiner(f"csv:{file}", sql)()
+    (row,) = joiner(f"csv:{file}?encoding=windows-1252", sql)()
     assert row == {"site": "Köln", "zip": "01067", "x": 0.5, "on": True} and row["on"] is True
 
 

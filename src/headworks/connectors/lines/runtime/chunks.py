@@ -1,12 +1,14 @@
 """Reads the next rows of one file, and derives the file's entry after each of them."""
 
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import BinaryIO
 
 from headworks.connectors.lines.runtime.ledger import FileEntry, Mark, Pace, State
-from headworks.connectors.lines.runtime.listing import LogFile, Replaced, short_digest
-from headworks.connectors.lines.runtime.rows import ROW_BYTES_MAX, Row, RowReader
+from headworks.connectors.lines.runtime.listing import FILES_MAX, LogFile, Replaced, short_digest
+from headworks.connectors.lines.runtime.rows import ROW_BYTES_MAX, Row, RowReader, UndecodableLine
 from headworks.errors import Refused
+from headworks.foundation.text_encoding import line_at
 
 MARK_BYTES = 1024  # from each end of the part that has been read
 CHUNK_BYTES = 4 * ROW_BYTES_MAX
@@ -29,8 +31,8 @@ def line_start(file: BinaryIO, offset: int) -> int:
     start = max(0, offset - ROW_BYTES_MAX)
     before = read_at(file, start, offset - start)
     end = start + max(before.rfind(b"\n"), before.rfind(b"\r")) + 1
-    is_wide = read_at(file, 0, 2) == b"\xff\xfe"  # a line break has two bytes
-    return end + end % 2 if is_wide else end
+    has_second_byte = end % 2 == 1 and read_at(file, end, 1) == b"\0"  # as a line break has in UTF-16-LE
+    return end + 1 if has_second_byte else end
 
 
 @dataclass
@@ -85,9 +87,19 @@ def read_chunk(file: LogFile, entry: FileEntry, reader: RowReader, rows_max: int
         raise Replaced(file.path)
     try:
         _split(chunk, reader, rows_max, is_settled=is_settled)
+    except UndecodableLine as error:
+        line = _line_number(file._replace(size=0, modified_ns=0), chunk.mark(error.index))
+        chunk.problem = Refused(f"line {line} is not valid UTF-8", hint=error.hint)
     except Refused as error:
         chunk.problem = error
     return chunk
+
+
+@lru_cache(maxsize=FILES_MAX)
+def _line_number(file: LogFile, mark: Mark) -> int:
+    """The number of the line at a mark. It is cached, because a file that waits is examined whenever it grows."""
+    with file.opened() as opened:
+        return line_at(opened, mark.offset)
 
 
 def _split(chunk: Chunk, reader: RowReader, rows_max: int, *, is_settled: bool) -> None:

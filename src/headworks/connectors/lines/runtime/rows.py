@@ -17,19 +17,19 @@ from headworks.connectors.lines.declaration import column_names, is_csv
 from headworks.connectors.lines.patterns import LinePattern
 from headworks.connectors.lines.runtime.cells import cell_value, decimal_marks, looks_like_data
 from headworks.errors import Refused
+from headworks.foundation.text_encoding import open_text
 from headworks.model.stage.specs import Address
 from headworks.records.typed_records import encode_exact
 from headworks.streams.log.record_batch import Headers
-from headworks.tabular.decoding import detect_encoding
 from headworks.tabular.layout import DELIMITERS, TOTAL, CsvOptions, TableLayout, detect_layout
 from headworks.tabular.tables import csv_options, with_address_options
 
 ROW_BYTES_MAX = 64 * 1024
 ROW_LINES_MAX = 50  # so that a stray quote does not hold back a file for long
 EVIDENCE_LINES = 200  # in which to look for the decimal separator
+ENCODING_HINT = "specify the encoding, as in `?encoding=windows-1252` or `?encoding=utf-16`"
 TORN = "the beginning of the line is missing"
 _DATE_AND_TIME = (("date", "datum"), ("time", "zeit", "uhrzeit"))
-_BOMS = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 _LINES = {
     "utf-16-le": re.compile(rb"(?s)((?:[^\r\n].|[\r\n][^\0])*+)(\r\0\n\0|[\r\n]\0)?"),
     "utf-16-be": re.compile(rb"(?s)((?:[^\0].|\0[^\r\n])*+)(\0\r\0\n|\0[\r\n])?"),
@@ -60,7 +60,16 @@ class Layout(NamedTuple):
     sample: bytes = b""
 
 
+class UndecodableLine(Refused):
+    """A line is not UTF-8, and the address has no `encoding`. `index` is the start of the line."""
+
+    def __init__(self, index: int) -> None:
+        super().__init__("the line is not valid UTF-8", hint=ENCODING_HINT)
+        self.index = index
+
+
 class _Line(NamedTuple):
+    start: int
     end: int
     content: bytes
     is_cut: bool = False
@@ -83,19 +92,16 @@ class RowReader:
         self.declared = Layout("utf-16-le" if encoding == "utf-16" else encoding, names, delimiter)
         self.unmatched = 0
 
-    def encoding_of(self, start: bytes) -> str:
-        """The encoding of a file that begins with these bytes; empty if each line is to be examined."""
-        return "utf-8" if start.startswith(codecs.BOM_UTF8) else _BOMS.get(start[:2], self.declared.encoding)
-
     def layout(self, start: bytes, *, is_final: bool = False) -> Layout | None:
         """None while the file has no row after its header. Raises Refused."""
         if start.startswith((b"\x1f\x8b", b"PK\x03\x04", b"BZh91AY", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd")):
             raise Refused("it is compressed, or a workbook", hint="use a pattern that excludes it")
-        layout = self.declared._replace(encoding=self.encoding_of(start), sample=start)
+        layout = self.declared._replace(sample=start)
+        _check_first_line(start, layout.encoding)
         if not self.is_csv or (layout.names and not self._options.keys() & {"header_line", "data_line"}):
             return _in_own_order(layout) if self.is_csv else layout
         lines = list(_lines(start, 0, layout.encoding, is_final=is_final))
-        texts = [_decoded(line.content, layout.encoding, "replace").replace("\0", "") for line in lines]
+        texts = [_lenient_text(line, layout.encoding).replace("\0", "") for line in lines]
         options = csv_options(self._options)
         least = max(options.data_line or 1, (options.header_line or 0) + 1, 1 if layout.names else 2)
         if len(texts) < least or not any(map(str.strip, texts[least - 1 :])):
@@ -113,6 +119,8 @@ class RowReader:
         if table.data_line > len(lines) or is_header_next:
             return None
         data_offset = lines[table.data_line - 2].end if table.data_line > 1 else 0
+        if not layout.encoding or "\ufffd" in "".join(table.names):
+            _check_header(lines[: table.data_line - 1], layout.encoding)
         return layout._replace(names=table.names, delimiter=table.delimiter, data_offset=data_offset)
 
     def rows(
@@ -126,9 +134,10 @@ class RowReader:
         while line := next(_lines(data, start, layout.encoding, is_final=is_final), None):
             row: Row | None = Row(line.end, None, "", line.is_cut)
             try:
-                text = _decoded(line.content, layout.encoding)
                 if len(line.content) >= ROW_BYTES_MAX:
                     raise ValueError(f"the line is longer than {ROW_BYTES_MAX:,} bytes")
+                # A torn line may begin within a character.
+                text = _lenient_text(line, layout.encoding) if is_torn else _text(line, layout.encoding)
                 if not text.strip(" \t\0\x1a") or (self.is_csv and _is_header(text, layout)):
                     pass
                 elif is_torn:
@@ -145,8 +154,11 @@ class RowReader:
             start, is_torn = row.end, row.is_cut
 
     def text_of(self, content: bytes) -> str:
-        """Decode a whole file. Raises ValueError."""
-        return _decoded(content, self.encoding_of(content))
+        """Decode a whole file. Raises Refused."""
+        try:
+            return open_text(io.BytesIO(content), self._options.get("encoding")).read().removeprefix("\ufeff")
+        except Refused as error:
+            raise Refused(error.message, hint=ENCODING_HINT) from None
 
     def value_of(self, text: str) -> bytes | None:
         """The text itself, or the groups of the pattern; None if that does not match. Raises ValueError."""
@@ -165,7 +177,7 @@ class RowReader:
         texts = list[str]()
         for line in islice(lines, ROW_LINES_MAX):
             taken.append(line)
-            texts.append(_decoded(line.content, layout.encoding))
+            texts.append(_text(line, layout.encoding))
             delimiter = layout.delimiter or _delimiter_of("\n".join(texts), len(layout.names))
             if (cells := _closed_cells("\n".join(texts), delimiter)) is not None:
                 break
@@ -194,7 +206,7 @@ class RowReader:
         cells = list[str]()
         for part in parts:
             for line in islice(_lines(part, 0, layout.encoding), 1, EVIDENCE_LINES):  # the first may be torn
-                text = _decoded(line.content, layout.encoding, "replace")
+                text = _lenient_text(line, layout.encoding)
                 if line.end > layout.data_offset:
                     cells += _cells(text, layout.delimiter or _delimiter_of(text, len(layout.names)))
         return decimal_marks(cells)
@@ -203,7 +215,7 @@ class RowReader:
 def _in_own_order(layout: Layout) -> Layout:
     """A file's header may have the declared `columns` in another order. Raises Refused if it has only some of them."""
     line = next(_lines(layout.sample, 0, layout.encoding), None)
-    text = _decoded(line.content, layout.encoding, "replace") if line else ""
+    text = _lenient_text(line, layout.encoding) if line else ""
     cells = [
         " ".join(cell.split()) for cell in _cells(text, layout.delimiter or _delimiter_of(text, len(layout.names)))
     ]
@@ -240,25 +252,54 @@ def _lines(data: bytes, start: int, encoding: str, *, is_final: bool = False) ->
     pattern = _LINES.get(encoding, _LINES[""])
     while (match := pattern.match(data, start)) and match.end() > start:
         if len(match[1]) > ROW_BYTES_MAX:
-            line = _Line(match.start(1) + ROW_BYTES_MAX, match[1][:ROW_BYTES_MAX], is_cut=True)
+            line = _Line(start, match.start(1) + ROW_BYTES_MAX, match[1][:ROW_BYTES_MAX], is_cut=True)
         elif match[2] or (is_final and match[1]):
-            line = _Line(match.end(), match[1], is_cut=not match[2])
+            line = _Line(start, match.end(), match[1], is_cut=not match[2])
         else:
             return
         yield line
         start = line.end
 
 
-def _decoded(content: bytes, encoding: str, errors: str = "strict") -> str:
+def _text(line: _Line, encoding: str) -> str:
+    """Decode a line. Raises ValueError if it violates the stated encoding, and UndecodableLine if none is stated.
+
+    The first makes the line a dead letter. The second makes its file wait, because the option would repair it.
+    """
     try:
-        return content.decode(encoding or "utf-8").removeprefix("\ufeff")
+        return line.content.decode(encoding or "utf-8").removeprefix("\ufeff")
     except UnicodeError:
-        with suppress(Refused):
-            if not encoding:
-                return content.decode(detect_encoding(io.BytesIO(content), None))
-        if errors == "strict":
-            raise ValueError(f"the line is not valid {encoding or 'UTF-8'}; set `encoding`") from None
-        return content.decode(encoding or "utf-8", errors)
+        if not encoding:
+            raise UndecodableLine(line.start) from None
+        raise ValueError(f"the line is not valid {encoding}") from None
+
+
+def _lenient_text(line: _Line, encoding: str) -> str:
+    """Decode a line whose text does not become a record."""
+    return line.content.decode(encoding or "utf-8", "replace").removeprefix("\ufeff")
+
+
+def _check_first_line(start: bytes, encoding: str) -> None:
+    """Refuse a file whose lines would decode without an error, but wrongly.
+
+    Most of UTF-16 is valid in other encodings and in the other byte order, and UTF-8 is valid in most code pages.
+    """
+    text = start[:200].decode(encoding or "utf-8", "replace")
+    if text.startswith("\ufffe") or re.search(r"\0[^\0]\0[^\0]\0", text):
+        hint = "specify the encoding, as in `?encoding=utf-16` or `?encoding=utf-16-be`"
+        raise Refused(f"line 1 is not valid {encoding or 'UTF-8'}", hint=hint)
+    if start.startswith(codecs.BOM_UTF8) and encoding not in ("", "utf-8", "utf-8-sig"):
+        hint = "read such files in a stage without `encoding`"
+        raise Refused(f"line 1 is marked as UTF-8, but `encoding` is {encoding}", hint=hint)
+
+
+def _check_header(lines: Sequence[_Line], encoding: str) -> None:
+    """Refuse a file whose titles do not decode, because they name the fields of every record."""
+    for number, line in enumerate(lines, 1):
+        try:
+            _text(line, encoding)
+        except ValueError, UndecodableLine:
+            raise Refused(f"line {number} is not valid {encoding or 'UTF-8'}", hint=ENCODING_HINT) from None
 
 
 def _closed_cells(text: str, delimiter: str) -> list[str] | None:

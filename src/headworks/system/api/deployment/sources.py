@@ -9,13 +9,14 @@ from pathlib import Path
 import msgspec
 from starlette.responses import FileResponse
 
-from headworks.core.releases.deployed_apps import release_of
+from headworks.core.releases.deployed_apps import release_of, releases_of
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.shared_sources import ARCHIVE, NOTE
 from headworks.model.events import ReleasePrepared
 from headworks.model.limits import NAME, RELEASE
 from headworks.model.releases.releases import Release
+from headworks.model.stage.specs import ReleaseLists, StoredLists
 from headworks.model.state import State
 from headworks.nodes.identity import edge_denied
 from headworks.system.api.context import ApiContext
@@ -54,6 +55,22 @@ async def source(context: ApiContext, http: Http) -> FileResponse:
     if not NAME.fullmatch(app) or not is_name or not await asyncio.to_thread(path.is_file):
         raise NotFound(f"cannot send {app} {file}: not found on this node", code="no_such_source")
     return FileResponse(path)
+
+
+@endpoint("GET", "/v1/apps/{app}/sources/{release}/lists", role="admin", nodes=True, edges=True)
+async def lists(context: ApiContext, http: Http) -> ReleaseLists:
+    """Return the device and tag lists that a release was registered with."""
+    app, name = http.path_params["app"], http.path_params["release"]
+    if (edge := calling_edge(http)) is not None:
+        await _check_grant(context, edge, app, name)
+    stages = {
+        unit.name: StoredLists(stage.devices, stage.tags, stage.dated_rows, stage.node_lists)
+        for release in releases_of(context.controller.state, app)
+        if release.name == name
+        for unit in (release.spec.units | release.elsewhere).values()
+        if (stage := unit.stage) is not None
+    }
+    return ReleaseLists(stages)
 
 
 async def _check_grant(context: ApiContext, edge: str, app: str, release: str) -> None:
