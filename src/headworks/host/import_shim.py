@@ -109,7 +109,7 @@ def _find() -> Any:
     sources = [settings["source"]]
     if version < BASIC_OLDEST:
         _reexec(settings["python"], "headworks")
-    if version < settings["oldest"]:
+    if version < settings["oldest"] and not PathFinder.find_spec("headworks", retained):
         sys.meta_path.insert(0, _NeedsNewer(settings["python"]))
         _switch_for_packages(settings["python"], settings["packages"])
     elif version == settings["version"]:

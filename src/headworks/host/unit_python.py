@@ -37,7 +37,7 @@ from headworks.host.process_log import log
 from headworks.native import IS_WINDOWS
 
 PROVIDED_COMMANDS = ("hw", "headworks")
-OLDEST = (3, 11)  # the oldest Python that can import `headworks`
+OLDEST = (3, 15)  # the oldest Python that can import `headworks`
 MADE_BY_UPGRADE = "headworks-upgrade"  # marks environments that `hw self-update` created
 MADE_FOR_US = ("installed-modbus", "pipx_metadata.json", "uv-receipt.toml", MADE_BY_UPGRADE)  # by ./hw, pipx, uv
 # Packages that may be explicitly installed in a private environment. `hw init --example station` needs pymodbus, and a

@@ -74,6 +74,20 @@ def test_an_environment_keeps_topics_after_the_platform_changes_python(
     assert f"headworks.unit.topics {tmp_path}/own" in output
 
 
+def test_a_python_that_is_now_too_old_imports_its_retained_version(tmp_path: Path) -> None:
+    venv.create(tmp_path / "version", symlinks=True)
+    (packages,) = (tmp_path / "version/lib").glob("*/site-packages")
+    (packages / "headworks").mkdir()
+    (packages / "headworks/__init__.py").write_text("__version__ = 'retained'")
+    pin(tmp_path, f"{tmp_path}/version/bin/python")
+    folders = unit_python.prepare(tmp_path)
+    about = Path(folders.modules, "headworks/place.json")
+    about.write_text(json.dumps({**json.loads(about.read_text()), "version": [3, 99], "oldest": [3, 99]}))
+    venv.create(tmp_path / "own")
+    command = [f"{tmp_path}/own/bin/python", "-c", "import headworks; print(headworks.__version__)"]
+    assert subprocess.check_output(command, env={"PYTHONPATH": folders.modules}, text=True) == "retained\n"
+
+
 def test_a_build_falls_back_to_a_python_that_outlives_the_version(tmp_path: Path) -> None:
     venv.create(tmp_path / "version", symlinks=True)
     pin(tmp_path, f"{tmp_path}/version/bin/python")

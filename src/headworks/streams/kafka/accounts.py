@@ -44,10 +44,10 @@ class KafkaAccounts(ClusterClient):
         actual = {acl for acl in listed if acl.principal.startswith(f"User:{prefix}")}
         desired = {acl for user, access in users.items() for acl in _acls(user, access)}
         obsolete, missing = list(map(_filter_for, actual - desired)), list(desired - actual)
-        for batch in batched(obsolete, BATCH_MAX):
-            self._wait(self._admin.delete_acls(list(batch)), "delete Kafka ACLs")
-        for batch in batched(missing, BATCH_MAX):
-            self._wait(self._admin.create_acls(list(batch)), "create Kafka ACLs")
+        for filters in batched(obsolete, BATCH_MAX):
+            self._wait(self._admin.delete_acls(list(filters)), "delete Kafka ACLs")
+        for bindings in batched(missing, BATCH_MAX):
+            self._wait(self._admin.create_acls(list(bindings)), "create Kafka ACLs")
         request: Any = self._admin.describe_user_scram_credentials()
         for user in self._result(request, "list the Kafka users"):
             if user.startswith(prefix) and user not in users:

@@ -22,12 +22,12 @@ import socket
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 import headworks
 from headworks.config.store_address import EMBEDDED
@@ -112,8 +112,7 @@ class Settings(msgspec.Struct, frozen=True):
         return Settings(self.node or former.node, address, listen, labels)
 
 
-@dataclass
-class JoinedNode:
+class JoinedNode(Struct):
     """The components that exist exactly while this home is a member of a cluster."""
 
     identity: Identity
