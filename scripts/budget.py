@@ -19,13 +19,13 @@ from suite import END_TO_END, Selection, Suite
 
 TABLE = "tests/costs.tsv"
 CORES = 2
-GATE_S = 25 * 60
+GATE_S = 12 * 60
+GATE_OVERHEAD_S = 90  # collection, and idle cores at the end of a pool
 SHARD_S = 20 * 60
-OVERHEAD_S = 5 * 60  # installation, downloads, collection, and idle cores at the end of a pool
-SLOWDOWN_MAX = 2  # the gate must also fit on a machine that is this much slower than the one that recorded the costs
-GATE_CPU_S_MAX = CORES * (GATE_S - OVERHEAD_S) // SLOWDOWN_MAX
-SHARD_CPU_S_MAX = CORES * (SHARD_S - OVERHEAD_S)
-MEASURED_CPU_S_MAX = CORES * GATE_S // SLOWDOWN_MAX  # without the overhead, which leaves room for noise
+SHARD_OVERHEAD_S = 5 * 60  # likewise, and installation and downloads
+GATE_CPU_S_MAX = CORES * (GATE_S - GATE_OVERHEAD_S)
+SHARD_CPU_S_MAX = CORES * (SHARD_S - SHARD_OVERHEAD_S)
+MEASURED_CPU_S_MAX = GATE_CPU_S_MAX * 5 // 4  # with room for noise
 COMPARABLE_CPU_S = 2.0  # cheaper files say little about the speed of a machine
 FILES_SHOWN = 5
 
@@ -104,7 +104,7 @@ class Budget:
         for file in self._suite.outside_gate():
             if self.of(file).shard_cpu_s is None:
                 problems.append(f"{file} has no cost in its shard; run ./test --record {file}")
-            elif (self.of(file).shard_wall_s or 0.0) > SHARD_S - OVERHEAD_S:
+            elif (self.of(file).shard_wall_s or 0.0) > SHARD_S - SHARD_OVERHEAD_S:
                 problems.append(f"{file} takes longer than a shard may; divide it")
         for number, load_s in self._shard_loads_s().items():
             if load_s > SHARD_CPU_S_MAX:

@@ -2,7 +2,7 @@
 
     tests/quick.txt      the journeys of a quick run, and the fast tests that it omits
     tests/gate.txt       the end-to-end tests that the gate adds to those journeys
-    docs/guarantees.md   the tests that it cites, which also belong to the gate
+    docs/guarantees.md   the tests that it cites, which also belong to the gate unless marked †
 
 No test module is imported. tests/system/project/test_coverage_of_runs.py compares the result with pytest's collection.
 Read next: `budget.py`, `subjects.py`.
@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-CITED_TEST = re.compile(r"\[(test_\w+)\]\(\.\./(tests/[\w/]+\.py)\)")
+CITED_TEST = re.compile(r"\[(test_\w+)\]\(\.\./(tests/[\w/]+\.py)\)(?!†)")
 OMITS_TESTS = re.compile(r"mark\.slow|slow_except|\bLOOKS\b")  # the ways to mark tests slow
 REDUCED_IN_GATE = re.compile(rf"{OMITS_TESTS.pattern}|\bgate=|\bSIMULATIONS\b")  # see tests/support/sizes.py
 

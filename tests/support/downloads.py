@@ -41,7 +41,7 @@ DEBIAN = (
     zookeeper.PACKAGES,
 )
 RECIPES = "postgresql", "mosquitto", "prometheus", "s3", "valkey"
-CONDA = "etcd", "lz4-c=1"
+CONDA = "etcd", "lz4-c=1", "python=3.9"
 # Sources are independent of each other, but each has a lock that serialises its downloads.
 SOURCES = {
     "Debian": [partial(unpacked, *packages) for packages in DEBIAN],

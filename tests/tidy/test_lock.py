@@ -1,5 +1,6 @@
 """The locked versions agree with pyproject.toml and the recipes. `make lock` repairs a failure."""
 
+import re
 import tomllib
 from collections.abc import Iterable
 from importlib import metadata
@@ -74,6 +75,17 @@ def test_the_lock_names_no_index() -> None:
 
 def test_the_requirements_of_the_package_are_ranges() -> None:
     assert [text for text in DECLARED if "==" in str(Requirement(text).specifier)] == []
+
+
+def test_each_range_begins_at_the_locked_version() -> None:
+    locked = dict(re.findall(r"(?m)^([\w-]+)==(\S+)", LOCK))
+    outdated = [
+        f"{requirement.name}>={locked[canonicalize_name(requirement.name)]}"
+        for requirement in map(Requirement, DECLARED)
+        for bound in requirement.specifier
+        if bound.operator == ">=" and bound.version != locked[canonicalize_name(requirement.name)]
+    ]
+    assert outdated == [], "raise these bounds in pyproject.toml"
 
 
 def test_the_tests_run_with_the_locked_versions() -> None:

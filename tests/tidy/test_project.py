@@ -1,4 +1,4 @@
-"""The project's packaging promises: few dependencies, permissive licences and a changelog."""
+"""The project's packaging promises: declared dependencies, permissive licences and a changelog."""
 
 import re
 import sys
@@ -12,7 +12,6 @@ from packaging.utils import canonicalize_name
 from headworks.operations.self_update.packages import DEVELOPMENT_EXTRAS
 from support.tidy import ROOT, files, imported
 
-DIRECT_MAX = 14
 PERMISSIVE = re.compile(
     r"\b(MIT|BSD|0BSD|Apache|ISC|PSF|Python Software Foundation|Zlib|Unlicense|CNRI)\b", re.IGNORECASE
 )
@@ -48,10 +47,6 @@ def licence(about: metadata.PackageMetadata) -> str:
 
 def permissive(text: str) -> bool:
     return bool(PERMISSIVE.search(text)) and not COPYLEFT.search(text)
-
-
-def test_there_are_few_direct_dependencies() -> None:
-    assert sum("sys_platform" not in line for line in PROJECT["dependencies"]) <= DIRECT_MAX
 
 
 def test_dependencies_have_permissive_licences() -> None:

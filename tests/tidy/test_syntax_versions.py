@@ -5,6 +5,7 @@ The table `per-file-target-version` in pyproject.toml lists that code. Ruff form
 
 import ast
 import re
+import shutil
 import subprocess
 import tomllib
 
@@ -41,7 +42,8 @@ def path_of(module):
 
 
 def compile_with(target, paths):
-    python = conda.installed(f"python=3.{target.removeprefix('py3')}") / "python"
+    version = target.replace("py3", "3.")
+    python = shutil.which(f"/usr/bin/python{version}") or conda.installed(f"python={version}") / "python"
     return subprocess.run([python, "-I", "-c", COMPILE, *paths], capture_output=True, text=True, check=False)
 
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 import threading
 from collections.abc import Sequence
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from headworks.unit import Unit, this_run
 lazy from headworks.stage.tick.ticks import Ticks
 
 
-@dataclass
-class PendingIncidents:
+class PendingIncidents(Struct):
     """The state of `incidents.py`: incidents that have yet to be sent."""
 
     lock: threading.Lock = field(default_factory=threading.Lock)
@@ -23,8 +23,7 @@ class PendingIncidents:
     sent_at: dict[str, float] = field(default_factory=dict)
 
 
-@dataclass
-class Facts:
+class Facts(Struct):
     """The state of `memory.py`: remembered values, and those that have yet to be sent."""
 
     lock: threading.Lock = field(default_factory=threading.Lock)
@@ -33,8 +32,7 @@ class Facts:
     retry_at: float = 0.0
 
 
-@dataclass
-class RunContext:
+class RunContext(Struct):
     """`listeners`: the descriptors of the `listen` sockets; None: the process has inherited them."""
 
     unit: Unit

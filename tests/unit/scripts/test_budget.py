@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from budget import GATE_CPU_S_MAX, SHARD_CPU_S_MAX, Budget
+from budget import GATE_CPU_S_MAX, MEASURED_CPU_S_MAX, SHARD_CPU_S_MAX, Budget
 from pytest_report import Cost
 from suite import Suite
 
@@ -41,6 +41,12 @@ def test_the_gate_merges_its_lists_in_the_order_of_the_file(suite: Suite) -> Non
     write(suite, {"tests/gate.txt": "system/test_other.py", "docs/guarantees.md": f"[test_a](../{JOURNEY})"})
     assert suite.gate().tests == {UNIT: None, JOURNEY: ["test_a", "test_c"], OTHER: None}
     assert suite.outside_gate() == [JOURNEY]
+
+
+def test_a_cited_test_with_a_dagger_runs_only_in_a_shard(suite: Suite) -> None:
+    write(suite, {"docs/guarantees.md": f"[test_a](../{OTHER})†, [test_b](../{OTHER})"})
+    assert suite.gate().tests[OTHER] == ["test_b"]
+    assert OTHER in suite.outside_gate()
 
 
 def test_a_slow_test_puts_its_file_into_a_shard_and_cannot_be_cited(suite: Suite) -> None:
@@ -98,7 +104,7 @@ def test_grown_files_overrun_the_budget_but_a_slow_machine_does_not(suite: Suite
     budget = budget_of(suite, dict.fromkeys([UNIT, JOURNEY, OTHER], "400 - - -"))
     assert budget.overrun(measured({UNIT: 2400, JOURNEY: 2500, OTHER: 2600})) == []
     (problem,) = budget.overrun(measured({UNIT: 400, JOURNEY: 400, OTHER: 800}))
-    assert "1600 of 1500 CPU seconds" in problem and f"grew most: {OTHER}" in problem
+    assert f"1600 of {MEASURED_CPU_S_MAX} CPU seconds" in problem and f"grew most: {OTHER}" in problem
 
 
 def test_recording_keeps_the_costs_of_other_runs(suite: Suite) -> None:
