@@ -14,13 +14,13 @@ A Patroni whose internals differ ignores these changes, and only fails over late
 import os
 from typing import Any
 
+lazy from patroni import __main__ as patroni
+lazy from patroni.config import Config
+lazy from patroni.postgresql import Postgresql
+
 
 def main() -> None:
     """Run Patroni."""
-    from patroni import __main__ as patroni
-    from patroni.config import Config
-    from patroni.postgresql import Postgresql
-
     stop = Postgresql.stop
 
     def stop_without_early_release(*arguments: Any, **options: Any) -> Any:
