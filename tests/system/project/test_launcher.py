@@ -16,6 +16,7 @@ from support.wheels import tiny_wheel
 
 ROOT = Path(__file__).resolve().parents[3]
 TIMEOUT_S = 240
+DEBIAN_PYTHON = "/usr/bin/python3"  # older than Headworks requires
 
 PROJECT = """
 [build-system]
@@ -56,6 +57,7 @@ def clone(tmp_path: Path) -> Path:
     (root / "scripts").mkdir(parents=True)
     shutil.copy(ROOT / "hw", root)
     shutil.copy(ROOT / "scripts" / "environment", root / "scripts")
+    shutil.copy(ROOT / ".python-version", root)
     (root / "pyproject.toml").write_text(PROJECT)
     (root / "constraints.txt").write_text("library==1\n")
     for version in ("1", "2", "3"):
@@ -65,7 +67,11 @@ def clone(tmp_path: Path) -> Path:
 
 
 def start(clone: Path, *arguments: str, path: str | None = None) -> subprocess.Popen[str]:
-    env = {"PATH": path or os.environ["PATH"], "HOME": str(clone), "PIP_NO_INDEX": "1"}
+    env = {
+        "PATH": path or f"{Path(sys.executable).resolve().parent}:{os.defpath}",
+        "HOME": str(clone),
+        "PIP_NO_INDEX": "1",
+    }
     env["PIP_FIND_LINKS"] = str(clone.parent)
     return subprocess.Popen(
         [clone / "hw", *arguments], env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -119,47 +125,59 @@ def test_the_environment_is_built_once_and_rebuilt_when_broken(clone: Path) -> N
     assert run(moved, "ps")[2] == ""
 
 
-@pytest.mark.parametrize("chosen", [False, True])
-def test_the_distributions_python_is_preferred_unless_another_is_chosen(clone: Path, chosen: bool) -> None:
-    other = clone / "python3.11"
-    other.write_text("#!/bin/sh\n")
-    other.chmod(0o755)
-    (clone / ".venv").touch()  # so that no time goes into making it
-    env = {"PATH": f"{clone}:/usr/bin:/bin", "PYTHON": other.name if chosen else ""}
-    done = subprocess.run([clone / "hw"], env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
-    assert f"creating .venv with {other.name if chosen else '/usr/bin/python3'} " in done.stderr
+@pytest.mark.slow
+def test_an_environment_of_an_older_python_is_replaced_but_keeps_its_packages(clone: Path, tmp_path: Path) -> None:
+    subprocess.run([DEBIAN_PYTHON, "-m", "venv", clone / ".venv"], check=True)
+    (package,) = clone.glob(".venv/lib/*/site-packages/pip")
+    (clone / ".venv/bin/hw").touch()
+    code, _, err = run(clone, "ps", path=str(only_tools(tmp_path)))
+    assert code == 1 and "cannot find Python 3.15" in err
+    assert (clone / ".venv/bin/python").resolve() == Path(DEBIAN_PYTHON).resolve()
+
+    _, out, err = run(clone, "ps")
+    assert out == "small ps\n" and "its Python has changed" in err
+    assert (clone / ".venv/bin/python").resolve() == Path(sys.executable).resolve()
+    assert package.exists()
+    assert run(clone, "ps") == (0, "small ps\n", "")
 
 
-@pytest.mark.parametrize("extra", ["test", "modbus"])
-def test_only_the_tests_prefer_the_python_of_the_version_file(clone: Path, extra: str) -> None:
+@pytest.mark.parametrize("chosen", ["", "python3", DEBIAN_PYTHON])
+def test_the_python_of_the_version_file_is_preferred_unless_a_supported_one_is_chosen(clone: Path, chosen: str) -> None:
     (clone / ".python-version").write_text("3.99\n")
-    (clone / "python3.99").symlink_to(sys.executable)
+    for name in ("python3", "python3.99"):
+        (clone / name).symlink_to(sys.executable)
     (clone / ".venv").touch()  # so that no time goes into making it
-    command, env = [clone / "scripts/environment", extra], {"PATH": f"{clone}:/usr/bin:/bin"}
-    done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
-    expected = Path(sys.executable).resolve() if extra == "test" else "/usr/bin/python3"
+    env = {"PATH": f"{clone}:/usr/bin:/bin", "PYTHON": chosen}
+    done = subprocess.run([clone / "hw"], env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    expected = chosen if chosen == "python3" else Path(sys.executable).resolve()
     assert f"creating .venv with {expected} " in done.stderr
 
 
-@pytest.mark.parametrize(
-    ("python", "hint"),
-    [
-        ("exit 1", "cannot find Python 3.11 or newer"),
-        ('case "$2" in *ensurepip*) exit 1;; *print*) echo 3.12;; esac', "sudo apt install python3.12-venv"),
-    ],
-)
-def test_missing_prerequisites_are_reported_with_the_install_command(
-    clone: Path, tmp_path: Path, python: str, hint: str
-) -> None:
-    tools = tmp_path / "bin"
+def only_tools(directory: Path) -> Path:
+    """A directory for PATH with the programs that the launcher needs, and Debian's Python."""
+    tools = directory / "bin"
     tools.mkdir()
     for name in ("sh", "dirname", "readlink", "cksum", "flock", "cat"):
         (tools / name).symlink_to(str(shutil.which(name)))
-    (tools / "python3").write_text(f"#!/bin/sh\n{python}\n")
-    (tools / "python3").chmod(0o755)
+    (tools / "python3").symlink_to(DEBIAN_PYTHON)
+    return tools
+
+
+def test_a_missing_python_is_reported_in_one_message(clone: Path, tmp_path: Path) -> None:
+    code, out, err = run(clone, "ps", path=str(only_tools(tmp_path)))
+    assert (code, out) == (1, "")
+    assert err.startswith("cannot find Python 3.15 or newer") and err.count("cannot") == 1
+    assert all(remedy in err for remedy in ("uv python install 3.15", "apt install python3.15-venv", "the bundle"))
+    assert not (clone / ".venv").exists()
+
+
+def test_missing_venv_support_is_reported_with_the_install_command(clone: Path, tmp_path: Path) -> None:
+    tools = only_tools(tmp_path)
+    (tools / "python").write_text('#!/bin/sh\ncase "$2" in *ensurepip*) exit 1;; *print*) echo 3.15;; esac\n')
+    (tools / "python").chmod(0o755)
     code, out, err = run(clone, "ps", path=str(tools))
     assert (code, out) == (1, "")
-    assert hint in err
+    assert "has no venv support" in err and "sudo apt install python3.15-venv" in err
 
 
 @pytest.mark.parametrize(
