@@ -1,5 +1,5 @@
 #!/bin/sh
-# Sets up this machine as a Headworks node. Requires systemd and, without a bundle, Debian 12, Ubuntu 24.04 or newer.
+# Sets up this machine as a Headworks node. Requires systemd and, without a bundle, apt and Python 3.15 or newer.
 #
 #     sudo ./boot.sh [DIRECTORY]    set up the first node with DIRECTORY/platform.yaml (default: /etc/headworks)
 #     sudo ./boot.sh --join TOKEN   join a cluster with the token from the first node; `-` reads it from stdin
@@ -19,6 +19,7 @@
 # next to it, or else the clone that contains it. For offline installation, put system packages in `debs`.
 # Missing or incompatible packages are downloaded with apt and pip. Each node keeps these files in /opt/headworks,
 # so that it can provision further nodes. Downloads use the versions in constraints.txt, unless HEADWORKS_UNLOCKED=1.
+# PYTHON=PATH selects the interpreter of a new installation, which all users must be able to run.
 set -eu
 umask 022
 unset HEADWORKS_HOME HEADWORKS_NODE
@@ -31,6 +32,7 @@ home=/var/lib/headworks     # the platform's data
 lock=$scratch/constraints.txt
 user=headworks
 environment=$prefix/env
+pip_environment=$prefix/env
 default_extras="avro,kafka,patroni,postgresql,redis,zookeeper"  # the clients of all engines
 
 print_lines() { printf '%s\n' "$@"; }
@@ -44,10 +46,27 @@ missing_packages() {
     done
 }
 
-check_python() {
-    [ -z "$bundle" ] || return 0
-    python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
-        die "cannot use $(python3 -V): Headworks requires Python 3.11 or newer, as in Debian 12 and Ubuntu 24.04"
+# Sets $python to a supported interpreter that the service's user can run. An installation keeps the one that it has.
+find_python() {
+    unusable=''
+    for name in "$prefix/env/bin/python" ${PYTHON:+"$PYTHON"} python3.15 python3; do
+        "$name" -I -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null || continue
+        python=$("$name" -I -c 'import os, sys; print(os.path.realpath(sys.executable))')
+        if ! "$python" -I -c 'import ensurepip, venv' 2>/dev/null; then
+            unusable="$python has no venv support"
+        elif setpriv --reuid=65534 --regid=65534 --clear-groups env "$python" -I -c 'import venv' 2>/dev/null; then
+            return
+        else
+            unusable="other users cannot run $python"
+        fi
+    done
+    die "cannot set up this machine: ${unusable:-Python 3.15 or newer is not installed}
+  hint: use the bundle, which includes Python (see docs/installation.md):
+      sudo sh headworks-VERSION-linux-$(uname -m).run --server
+    or install Python for all users with one of these commands:
+      sudo apt install python3.15-venv    # if your distribution has it
+      sudo UV_PYTHON_BIN_DIR=/usr/local/bin \"\$(command -v uv)\" python install --install-dir /opt/python 3.15
+    Nothing was changed."
 }
 
 # apt_install OPTION...: installs the missing packages, and completes an interrupted installation.
@@ -137,7 +156,6 @@ keep_debs() {
 }
 
 install_packages() {
-    ! command -v python3 >/dev/null || check_python
     if [ -n "$(missing_packages)" ]; then
         print_lines "installing the packages$(missing_packages) ..."
         export DEBIAN_FRONTEND=noninteractive
@@ -158,7 +176,6 @@ $(indented "$sources_error")
     docs/installation.md. No package was added or removed, and Headworks was not changed."
     fi
     unmask_nginx
-    check_python
     print_lines "packages: $packages"
 }
 
@@ -178,9 +195,8 @@ source_files() {
     fi
 }
 
-pip() { "$prefix/env/bin/pip" --quiet --disable-pip-version-check "$@"; }
+pip() { "$pip_environment/bin/pip" --quiet --disable-pip-version-check "$@"; }
 
-# Without --use-pep517, the pip of Debian 12 cannot build the dependencies that have only a source archive.
 pip_wheel() { pip wheel --use-pep517 "$@"; }
 
 # locked COMMAND...: restricts pip to the versions in $lock. Unlike --constraint, this includes the build backend.
@@ -193,7 +209,7 @@ locked() (
 
 # Copies the lock out of the Headworks wheel. It stays empty for a version that has none.
 extract_lock() {
-    "$prefix/env/bin/python" -I - "$wheels"/headworks-*.whl > "$lock" <<'END'
+    "$python" -I - "$wheels"/headworks-*.whl > "$lock" <<'END'
 import sys, zipfile
 
 lock = zipfile.Path(sys.argv[1], "headworks/constraints.txt")
@@ -218,7 +234,7 @@ build_wheels() {
 # add_compatible_wheels DIRECTORY: copies the newest compatible wheel of each package that $wheels lacks.
 # Prints the rejected files.
 add_compatible_wheels() {
-    "$prefix/env/bin/python" -I - "$1" "$wheels" <<'END'
+    "$pip_environment/bin/python" -I - "$1" "$wheels" <<'END'
 import email, pathlib, platform, shutil, sys, zipfile
 from pip._vendor.packaging import specifiers, tags, utils
 
@@ -281,7 +297,7 @@ $(indented "$rejected")
 $(indented "${rejected:-a package is missing}")
   and the package index is unreachable or lacks the remaining packages:
 $(indented "$(tail -n 4 "$scratch/log")")
-  hint: give pip network access, or populate wheels on a machine with the same OS release and architecture; see
+  hint: give pip network access, or populate wheels on a machine with the same Python and architecture; see
     docs/installation.md. Headworks was not changed."
     clients=$default_extras
     case $rejected in *pyarrow-*) clients=$clients,parquet ;; esac
@@ -322,14 +338,23 @@ report_clients() {
 
 # Identifies the source files, the architecture and the Python version.
 checksum() {
-    { uname -m && python3 -V | cut -d. -f-2 && source_files | LC_ALL=C sort | tr '\n' '\0' | xargs -0r cat; } | cksum
+    { uname -m && "$python" -V | cut -d. -f-2 && source_files | LC_ALL=C sort | tr '\n' '\0' | xargs -0r cat; } | cksum
 }
+
+site_packages() { "$prefix/env/bin/python" -I -c 'import site; print(site.getsitepackages()[0])'; }
 
 # Lets Headworks install missing extras.
 mark_as_owned() {
-    set -- "$prefix"/env/lib/*/site-packages/headworks/constraints.txt
+    set -- "$(site_packages)/headworks/constraints.txt"
     [ ! -e "$1" ] || [ -s "$prefix/env/headworks-environment.json" ] ||
         printf '{"wheels": null, "constraints": "%s"}\n' "$1" > "$prefix/env/headworks-environment.json"
+}
+
+# Running units keep their packages, which each Python has in its own directory.
+replace_python() {
+    rm -r "$prefix/env/bin"
+    "$python" -m venv "$prefix/env"
+    pip_environment=$prefix/env
 }
 
 install_headworks() {
@@ -337,10 +362,15 @@ install_headworks() {
         print_lines "installing Headworks into $prefix ..."
         mkdir -p "$prefix"
         # A pip that a power cut has emptied succeeds, but prints nothing.
-        [ -n "$("$prefix/env/bin/pip" --version 2>/dev/null)" ] || python3 -m venv --clear "$prefix/env"
+        [ -n "$("$prefix/env/bin/pip" --version 2>/dev/null)" ] || "$python" -m venv --clear "$prefix/env"
+        if [ "$(readlink -f "$prefix/env/bin/python")" != "$python" ]; then  # too old; it stays until the wheels are ready
+            pip_environment=$scratch/env
+            "$python" -m venv "$pip_environment"
+        fi
         wheels=$scratch/chosen
         mkdir "$wheels"
         if [ -d "$source_dir/wheels" ]; then choose_wheels; else build_wheels; fi
+        [ "$pip_environment" = "$prefix/env" ] || replace_python
         pip install --no-index --no-deps --force-reinstall "$wheels"/*.whl
         if [ "$source_dir" != "$prefix" ]; then  # for further nodes
             rm -rf "$prefix/wheels"
@@ -362,7 +392,7 @@ install_headworks() {
 # Also keeps their wheels for further nodes.
 install_extras() {
     for extra in $(print_lines "$requested_extras" | tr , ' '); do  # pip only warns about an unknown extra
-        grep -qxF "Provides-Extra: $extra" "$prefix"/env/lib/*/site-packages/headworks-*.dist-info/METADATA ||
+        grep -qxF "Provides-Extra: $extra" "$(site_packages)"/headworks-*.dist-info/METADATA ||
             die "cannot install the extra $extra: no such extra; see docs/installation.md"
     done
     wheels=$scratch/extras
@@ -535,7 +565,10 @@ main() {
     [ "$(id -u)" = 0 ] || die "root privileges are required; run sudo ${bundle:-$0}${bundle:+ --server}"
     [ -e /run/systemd/system ] || die "cannot set up this machine: systemd is not running"
     find_bundle
-    [ -n "$bundle" ] || [ -e /usr/bin/apt-get ] || die "cannot set up this machine without apt; use --bundle FILE"
+    if [ -z "$bundle" ]; then
+        [ -e /usr/bin/apt-get ] || die "cannot set up this machine without apt; use --bundle FILE"
+        find_python
+    fi
     packages=$option_packages
     [ -n "$standalone" ] || packages="nginx libnginx-mod-stream$packages"
     rm -rf "$scratch"
@@ -547,8 +580,7 @@ main() {
         create_user
         install_bundle
     else
-        packages="python3 python3-venv $packages"
-        install_packages
+        [ -z "$packages" ] || install_packages
         create_user
         install_headworks
         [ -z "$requested_extras" ] || install_extras

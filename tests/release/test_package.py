@@ -1,16 +1,12 @@
 """The Debian package starts a service, updates it under load, and leaves the data when it is removed."""
 
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from support.debian_machines import Machine, plain_machine
-from support.debian_programs import fetched
-from support.release_artifacts import Build, check_load, pids, upload, write_app, write_load
-from support.tidy import ROOT
-from support.wheels import debian_wheels
+from support.release_artifacts import Build, check_load, pids, released_kit, upload, write_app, write_load
 
 pytestmark = pytest.mark.timeout(1800)
 RELEASED = "d0bffccb"  # 0.3.0, which has no package
@@ -19,14 +15,7 @@ SYSTEM_COMMAND = "pgrep -af '[-]m headworks.system '"
 
 @pytest.fixture
 def released(cache: Path) -> Path:
-    """The setup files of the released version."""
-    kit = cache / RELEASED
-    if not (kit / "debs").exists():
-        kit.mkdir(exist_ok=True)
-        subprocess.run(["sh", "-ec", f"git -C {ROOT} archive {RELEASED} | tar -x"], cwd=kit, check=True)
-        debian_wheels(kit / "wheels", [str(kit)])
-        shutil.copytree(fetched("nginx", "nginx-common", "libnginx-mod-stream"), kit / "debs")
-    return kit
+    return released_kit(RELEASED, cache)
 
 
 def test_a_released_server_moves_to_the_package_and_between_builds(

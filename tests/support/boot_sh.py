@@ -15,7 +15,7 @@ from support.debian_machines import Machine, debian_machines, only_443, plain_ma
 from support.debian_programs import fetched
 from support.tidy import ROOT
 from support.waiting import wait_for
-from support.wheels import debian_wheels
+from support.wheels import locked_wheels
 
 NGINX = "nginx", "nginx-common", "libnginx-mod-stream"
 INSTALLATION = (ROOT / "docs/installation.md").read_text()
@@ -53,7 +53,7 @@ def build_kit(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("kit") / "kit"
     folder.mkdir()
     shutil.copy(ROOT / "boot.sh", folder)
-    debian_wheels(folder / "wheels", [f".[{','.join(EXTRAS)}]"])
+    locked_wheels(folder / "wheels", [f".[{','.join(EXTRAS)}]"])
     shutil.copytree(fetched(*NGINX), folder / "debs")
     return folder
 

@@ -26,6 +26,7 @@ from support.processes import started
 from support.systemd import systemd
 
 ADDRESSES = "10.78.0.1", "10.78.0.2"
+PYTHON = Path(f"/usr/local/bin/python3.{sys.version_info.minor}")
 HIDDEN = "10.79.0.2"  # behind the router
 ROUTER = """
 ip address add 10.78.0.2/24 dev outside; ip address add 10.79.0.1/24 dev inside
@@ -103,6 +104,7 @@ def debian_machines(folder: Path, *, behind_router: bool = False) -> Iterator[tu
             _cable(("eth0", pids[0]), ("eth0", pids[1]))
         for machine in machines:
             machine.run(f"hostname {machine.name}; ip address add {machine.address}/24 dev eth0; ip link set eth0 up")
+            _add_python(machine)
         if behind_router:
             machines[0].run(f"ip route add default via {ADDRESSES[1]}")
             machines[1].run("ip route add default via 10.79.0.1")
@@ -121,7 +123,23 @@ def plain_machine(folder: Path, base: Path | str = "/") -> Iterator[Machine]:
     """One machine without a network or Headworks, with the files of the root file system `base`."""
     with systemd(folder, base) as inside:
         pid = next(word.partition("=")[2] for word in inside if word.startswith("--target="))
-        yield Machine("node1", "127.0.0.1", inside, Path(f"/proc/{pid}/root"))
+        machine = Machine("node1", "127.0.0.1", inside, Path(f"/proc/{pid}/root"))
+        if base == "/":
+            _add_python(machine)
+        yield machine
+
+
+def _add_python(machine: Machine) -> None:
+    """Install the Python of the tests for all users, even if it is in /root. boot.sh needs it."""
+    python = Path(sys.executable).resolve()
+    machine.run(f"chmod o+x {shlex.join(map(str, python.parents))}")
+    if python != PYTHON:
+        machine.run(f"ln -sf {python} {PYTHON}")
+
+
+def remove_python(machine: Machine) -> None:
+    """Leave only the distribution's Python, which is too old for Headworks."""
+    machine.run(f"rm -f /usr/local/bin/python3* /usr/bin/{PYTHON.name}")
 
 
 def with_hw(machine: Machine) -> Machine:

@@ -3,14 +3,20 @@
 import json
 import platform
 import shutil
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
 from artifacts.deb import ARCHITECTURES
 from support.debian_machines import Machine
+from support.debian_programs import fetched
+from support.tidy import ROOT
 from support.waiting import wait_for
+from support.wheels import locked_wheels
 
+DEBIAN_PYTHON = "/usr/bin/python3.11"
+LAST_ON_DEBIAN_PYTHON = "9fc39e59"  # 0.6.0
 PLATFORM = """
 version: 1
 platform: headworks
@@ -58,6 +64,18 @@ class Build(NamedTuple):
     @property
     def package(self) -> Path:
         return self.directory / f"headworks_{self.version}_{ARCHITECTURES[platform.machine()]}.deb"
+
+
+def released_kit(commit: str, cache: Path) -> Path:
+    """The setup files of a release for Debian's Python. They have the dependencies of the last release for it."""
+    kit = cache / commit
+    if not (kit / "debs").exists():
+        kit.mkdir(exist_ok=True)
+        for files in (commit, f"{LAST_ON_DEBIAN_PYTHON} constraints.txt"):
+            subprocess.run(["sh", "-ec", f"git -C {ROOT} archive {files} | tar -x"], cwd=kit, check=True)
+        locked_wheels(kit / "wheels", [str(kit)], DEBIAN_PYTHON, kit)
+        shutil.copytree(fetched("nginx", "nginx-common", "libnginx-mod-stream"), kit / "debs")
+    return kit
 
 
 def upload(machine: Machine, file: Path) -> str:

@@ -28,18 +28,18 @@ def wheels(folder: Path, packages: Iterable[str]) -> None:
         _pack(package, folder)
 
 
-def debian_wheels(folder: Path, requirements: Iterable[str]) -> None:
-    """Download or build the locked wheels for the distribution's Python, which may differ from that of the tests."""
+def locked_wheels(folder: Path, requirements: Iterable[str], python: str = sys.executable, clone: Path = ROOT) -> None:
+    """Download or build the wheels for this Python, with the versions that the clone has locked."""
     with TemporaryDirectory() as environment:
-        subprocess.run(["/usr/bin/python3", "-m", "venv", environment], check=True)
+        subprocess.run([python, "-m", "venv", environment], check=True)
         command = [f"{environment}/bin/pip", "wheel", "--quiet", "--use-pep517", "-c", "constraints.txt"]
-        subprocess.run([*command, "--wheel-dir", folder, *requirements], cwd=ROOT, check=True)
+        subprocess.run([*command, "--wheel-dir", folder, *requirements], cwd=clone, check=True)
 
 
 def package_index(folder: Path, extras: Iterable[str]) -> None:
     """Create a directory with the packages needed to install a clone: dependencies and the build backend."""
     backend = tomllib.loads((ROOT / "pyproject.toml").read_text())["build-system"]["requires"]
-    debian_wheels(folder, [f".[{','.join(extras)}]", *backend])
+    locked_wheels(folder, [f".[{','.join(extras)}]", *backend])
     next(folder.glob("headworks-*")).unlink()
 
 

@@ -32,10 +32,10 @@ from support.boot_sh import (
     preinstall,
     programs,
 )
-from support.debian_machines import Machine, debian_machines, traffic
+from support.debian_machines import PYTHON, Machine, debian_machines, plain_machine, remove_python, traffic
 from support.debian_programs import fetched, unpacked
 from support.sizes import FIRST_SEED, size
-from support.systemd import PURGE_SERVERS, systemd
+from support.systemd import PURGE_SERVERS
 from support.tidy import ROOT
 from support.waiting import wait_for
 from support.wheels import package_index, tiny_wheel
@@ -218,9 +218,7 @@ def test_the_first_machine_installs_from_a_clone_and_provisions_the_next(tmp_pat
 @contextmanager
 def bare(folder: Path) -> Iterator[Machine]:
     """A machine without package sources, and boot.sh with empty directories."""
-    with systemd(folder) as inside:
-        pid = next(word.partition("=")[2] for word in inside if word.startswith("--target="))
-        machine = Machine("bare", "127.0.0.1", inside, Path(f"/proc/{pid}/root"))
+    with plain_machine(folder) as machine:
         machine.run("rm -rf /etc/apt/sources.list /etc/apt/sources.list.d/* /var/lib/apt/lists/* /etc/pip.conf")
         machine.run("mkdir -p /opt/kit/debs /opt/kit/wheels")
         shutil.copy(ROOT / "boot.sh", machine.root / "opt/kit")
@@ -254,6 +252,25 @@ def test_incompatible_packages_change_nothing(tmp_path: Path) -> None:
         package(debs, "nginx", Depends="libc6 (>= 99)")
         machine.run("mkdir -p /opt/checkout/src/headworks")  # as on a host that has the source there
         is_refused(machine, "nginx : Depends: libc6 (>= 99)")
+
+
+def test_a_machine_without_a_usable_python_gets_one_message_and_no_change(tmp_path: Path) -> None:
+    with bare(tmp_path) as machine:
+        before = versions(machine), installed_files(machine), machine.run("cat /etc/passwd")
+
+        def check_refusal(cause: str, variables: str = "") -> None:
+            first, *hint = machine.run(f"{variables} /opt/kit/boot.sh", code=1).splitlines()
+            assert first == f"boot.sh: cannot set up this machine: {cause}"
+            assert all(line.startswith("  ") for line in hint)
+            assert all(remedy in "".join(hint) for remedy in (".run --server", "python3.15-venv", "python install"))
+            assert (versions(machine), installed_files(machine), machine.run("cat /etc/passwd")) == before
+
+        python = Path(machine.run(f"realpath {PYTHON}").strip())
+        machine.run(f"mkdir -pm 700 /srv/private; cp -a --parents {python} /srv/private")
+        machine.run(f"ln -s {python.parents[1]}/lib /srv/private{python.parents[1]}")
+        remove_python(machine)
+        check_refusal("Python 3.15 or newer is not installed")
+        check_refusal(f"other users cannot run /srv/private{python}", f"PYTHON=/srv/private{python}")
 
 
 @pytest.mark.slow
@@ -343,13 +360,10 @@ def test_the_packages_that_the_manual_fetches_are_enough_without_internet(tmp_pa
     (tmp_path / "disk").mkdir()
     with bare(tmp_path / "disk") as machine:
         shutil.copytree(tmp_path / "debs", machine.root / "opt/kit/debs", dirs_exist_ok=True)
-        machine.run("apt-get -y remove python3-pip-whl python3-setuptools-whl python3-lib2to3")
-        machine.run("dpkg-query -Wf '${Package} ' 'libpython3.[0-9][0-9]' 'libpython3.*t64' | xargs apt-get -y remove")
         before = versions(machine)
         output = machine.run("/opt/kit/boot.sh", code=1)
-        assert "\npackages: python3" in output and "has no compatible Headworks wheel" in output, output
-        changed = {line.split()[0] for line in before - versions(machine)}
-        assert all("python3" in name for name in changed), changed
+        assert "\npackages: nginx" in output and "has no compatible Headworks wheel" in output, output
+        assert before <= versions(machine)
         machine.run("apt-get check")
 
 
