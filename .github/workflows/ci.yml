@@ -26,6 +26,9 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - name: List the jobs
         id: list
         env:
@@ -48,22 +51,29 @@ jobs:
       matrix:
         part: ${{ fromJSON(needs.plan.outputs.parts) }}
     container:
-      image: debian:12  # with the oldest supported Python
+      image: debian:12  # its Python 3.11 runs users' programs and earlier releases in the tests
       # Tests mount file systems and start systemd in namespaces. `--init` reaps the processes that they orphan.
       options: --privileged --init
     steps:
-      - name: Install Python and Git
+      - name: Install Debian's Python and Git
         run: |
           apt-get update
           apt-get install -y --no-install-recommends ca-certificates git make npm python3 python3-venv
           git config --system --add safe.directory '*'
       - name: Install the emulator
         if: matrix.part == 'vm'
-        run: apt-get install -y mmdebstrap qemu-system-x86 qemu-system-arm qemu-utils cpio openssh-client rsync
+        run: apt-get install -y mmdebstrap qemu-system-x86 qemu-system-arm qemu-utils cpio openssh-client rsync binutils binutils-aarch64-linux-gnu
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0  # upgrade tests install released commits
           persist-credentials: false
+      - name: Install the Python of .python-version for all users
+        env:
+          UV_PYTHON_BIN_DIR: /usr/local/bin
+        run: |
+          python3 -m venv /opt/uv
+          /opt/uv/bin/pip install -c constraints.txt uv
+          /opt/uv/bin/uv python install --install-dir /opt/python "$(cat .python-version)"
       - name: Install the tools that test the artifacts
         if: matrix.part == 'artifacts'
         run: |

@@ -21,6 +21,9 @@ jobs:
           persist-credentials: false
       - name: Check that the tag matches the version
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" pyproject.toml
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - run: make dist
       - name: Build the image
         run: |

@@ -27,7 +27,7 @@ TIMEOUT_S = 900
 CREATE_ENVIRONMENT = f"""
 cd {TREE}
 [ ! -x {HW} ] || exit 0
-packages=lib/python3.11/site-packages
+packages=$(cd /opt/venv && echo lib/python3.*/site-packages)
 mkdir -p env/bin env/$packages
 cp -P /opt/venv/bin/python* env/bin
 cp /opt/venv/pyvenv.cfg env
