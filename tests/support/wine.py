@@ -1,5 +1,6 @@
 """Windows CPython under Wine, with this checkout installed as a wheel in a virtual environment.
 
+conda-forge has no Python 3.15 for Windows, so the installed modules are converted for 3.14 (`lazy_conversion.py`).
 The installation takes about 2 GB, and is reused. Wine enforces no ACLs, delivers no Ctrl-Break and proves nothing about
 durability. Read next: `windows_site.py`.
 """
@@ -17,6 +18,7 @@ from zipfile import ZipFile
 import pytest
 
 from headworks.operations.services import conda
+from support.lazy_conversion import RUNTIME, without_lazy_imports
 from support.time_limits import Deadline
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -46,6 +48,7 @@ class Wine:
             "PATH": SEARCH_PATH,
             "HOME": str(directory),
             "LC_ALL": "C.UTF-8",
+            "PYTHONUTF8": "1",  # the default of Python 3.15
             "WINEARCH": "win64",
             "WINEDEBUG": "-all",
             "WINEDLLOVERRIDES": ";".join(f"{module}=" for module in DISABLED_MODULES),
@@ -97,6 +100,7 @@ class Wine:
             self._update("dependencies", requirements.encode(), lambda: self._install_dependencies(Path(scratch)))
             self._update("headworks", (ROOT / "pyproject.toml").read_bytes(), lambda: self._install_wheel(wheel))
             self._copy_changes(wheel)
+        shutil.copy(RUNTIME, self.drive / "python/Lib")
         (self.drive / "python/python.exe").chmod(0o755)  # conda's mode admits everyone, which the service refuses
         self.run(PYTHON, "-c", REGISTER_DRIVE)  # the mount manager's job
 
@@ -156,15 +160,17 @@ class Wine:
 
     def _install_wheel(self, wheel: Path) -> None:
         options = "--no-index", "--no-deps", "--force-reinstall", "--disable-pip-version-check"
-        self.run(PYTHON, "-m", "pip", "install", *options, wheel)
+        self.run(PYTHON, "-m", "pip", "install", *options, "--ignore-requires-python", "--no-compile", wheel)
 
     def _copy_changes(self, wheel: Path) -> None:
-        """Make the installed packages equal to the wheel's. Unlike a new installation, this keeps their bytecode."""
+        """Replace the installed files with the wheel's converted ones. Unchanged files keep their bytecode."""
         with ZipFile(wheel) as archive:
             names = {self._packages / name: name for name in archive.namelist() if ".dist-info/" not in name}
             for path, name in names.items():
-                if not path.exists() or path.read_bytes() != archive.read(name):
-                    archive.extract(name, self._packages)
+                content = without_lazy_imports(archive.read(name)) if path.suffix == ".py" else archive.read(name)
+                if not path.exists() or path.read_bytes() != content:
+                    path.parent.mkdir(parents=True, exist_ok=True)
+                    path.write_bytes(content)
         for package in {name.partition("/")[0] for name in names.values()}:
             for path in (self._packages / package).rglob("*"):
                 if path.is_file() and path.suffix != ".pyc" and path not in names:
