@@ -7,16 +7,22 @@ uncommitted changes are not stored. The exit status is 0 only if every part requ
 import argparse
 import json
 import os
+import re
+import shutil
+import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PASSED, FAILED, NOT_RUN = "passed", "FAILED", "not run"
 COMMAND_S = 300  # for each `hw` command of the smoke test
+ALARM_POLL_S = 5
+STATION_EXTRAS = "modbus,reports"
 
 Part = Callable[[], object]  # fails by raising SubprocessError or OSError
 
@@ -36,29 +42,67 @@ def install_wheel() -> None:
     with tempfile.TemporaryDirectory() as directory:
         run(sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", directory, ROOT)
         (wheel,) = Path(directory).glob("*.whl")
-        install(str(wheel))
+        install(wheel.as_uri())
 
 
-def install(requirement: str) -> None:
-    """Install Headworks into a new environment, and run a platform with it outside the repository."""
-    with tempfile.TemporaryDirectory() as directory:
-        programs = Path(directory, "env/bin")
-        run(sys.executable, "-m", "venv", programs.parent)
-        run(programs / "pip", "install", "--quiet", "--disable-pip-version-check", requirement)
-        run(programs / "pip", "check")
-        variables = {"PATH": f"{programs}:{os.defpath}", "HOME": directory, "HEADWORKS_HOME": f"{directory}/home"}
+def install(url: str) -> None:
+    """Install Headworks into a new environment, and run platforms with it outside the repository."""
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        pip = directory / "env/bin/pip"
+        run(sys.executable, "-m", "venv", directory / "env")
+        run(pip, "install", "--quiet", "--disable-pip-version-check", url)
+        run(pip, "check")
+        hw(directory, "init", "shop")
+        with running(directory, "shop"):
+            hw(directory, "run", "disk")
+        run(pip, "install", "--quiet", "--disable-pip-version-check", f"headworks[{STATION_EXTRAS}] @ {url}")
+        check_station(directory)
 
-        def hw(*arguments: str, check: bool = True) -> None:
-            subprocess.run([programs / "hw", *arguments], cwd=directory, env=variables, check=check, timeout=COMMAND_S)
 
-        hw("init", "shop")
-        try:
-            hw("up", "shop", "--wait")
-            hw("run", "disk")
-        except BaseException:
-            hw("down", check=False)
-            raise
-        hw("down")
+def check_station(directory: Path) -> None:
+    """The example raises its alarm and prints its report."""
+    hw(directory, "init", "--example", "plant")
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        port = unused.getsockname()[1]
+    configuration = directory / "plant/platform.yaml"
+    configuration.write_text(re.sub(r"plc_port: \d+", f"plc_port: {port}", configuration.read_text()))
+    with running(directory, "plant"):
+        hw(directory, "run", "storm")
+        deadline = time.monotonic() + COMMAND_S
+        while "high-level" not in hw(directory, "alert", "ls"):
+            if time.monotonic() > deadline:
+                raise subprocess.SubprocessError("the station did not raise its alarm")
+            time.sleep(ALARM_POLL_S)
+        if "Old town" not in hw(directory, "report", "pumping"):
+            raise subprocess.SubprocessError("the station's report lacks a district")
+
+
+def hw(directory: Path, *arguments: str) -> str:
+    """Run the `hw` that is installed in this directory, and print and return its output."""
+    programs = directory / "env/bin"
+    variables = {"PATH": f"{programs}:{os.defpath}", "HOME": str(directory), "HEADWORKS_HOME": f"{directory}/home"}
+    command = [str(programs / "hw"), *arguments]
+    done = subprocess.run(
+        command, cwd=directory, env=variables, stdout=subprocess.PIPE, text=True, timeout=COMMAND_S, check=False
+    )
+    print(done.stdout, end="", flush=True)
+    done.check_returncode()
+    return done.stdout
+
+
+@contextmanager
+def running(directory: Path, project: str) -> Iterator[None]:
+    """Run a platform, and then remove its home."""
+    try:
+        hw(directory, "up", project, "--wait")
+        yield
+    except BaseException:
+        with suppress(subprocess.SubprocessError):
+            hw(directory, "down")
+        raise
+    hw(directory, "down")
+    shutil.rmtree(directory / "home")
 
 
 def parts(small: bool) -> dict[str, Part]:
