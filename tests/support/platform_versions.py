@@ -18,7 +18,6 @@ EARLIER = "423e72b"  # the first released commit
 SOURCES = ("src", "examples", "schemas", "pyproject.toml", "constraints.txt", "README.md", "LICENSE")
 MAIN = "headworks/system/__main__.py"
 _DEPENDENCIES = re.compile(r"^dependencies = \[\n.*?^\]\n", re.DOTALL | re.MULTILINE)
-FUTURE = "from __future__ import annotations\n"
 NOT_IN_REHEARSAL = 'import os\nif "HEADWORKS_REHEARSAL" not in os.environ:\n    '
 
 
@@ -85,7 +84,7 @@ def broken(wheel: Path, version: str, code: str) -> Path:
         for name in source.namelist():
             text = source.read(name)
             if name == MAIN:
-                text = text.replace(FUTURE.encode(), f"{FUTURE}{code}\n".encode(), 1)
+                text = f"{code}\n".encode() + text
             elif name.endswith(("/METADATA", "/RECORD")):
                 text = text.replace(f"Version: {old}\n".encode(), f"Version: {version}\n".encode())
                 text = text.replace(f"headworks-{old}.dist".encode(), f"headworks-{version}.dist".encode())
