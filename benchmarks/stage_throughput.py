@@ -6,7 +6,7 @@
 Each program processes the same backlog from the embedded broker. CPU time runs from the start of its process until its
 output is complete, and excludes the broker. Every output is compared with the expected values.
 The workloads in `BASELINES` are compared with a simpler stage, in place of the loop.
-Quix Streams has no build for Python 3.15, so use 3.14 or `--no-quix`.
+Quix Streams has no build for Python 3.15, so it runs on `python3.14`, which `--no-quix` does not need.
 
 Read next: stage_workloads.py, stage_loop.py, stage_quix.py.
 """
@@ -54,10 +54,10 @@ class Sample(NamedTuple):
 
 
 def install_quix(directory: Path) -> str:
-    """Return the interpreter of a virtual environment with Quix Streams, on the same Python as the stage."""
+    """Return the interpreter of a virtual environment with Quix Streams."""
     python = directory / "bin" / "python"
     if not python.exists():
-        call(sys.executable, "-m", "venv", directory)
+        call("python3.14", "-m", "venv", directory)
     call(python, "-m", "pip", "install", "--quiet", f"quixstreams[postgresql,parquet]=={QUIX_VERSION}")
     return str(python)
 
