@@ -1,12 +1,8 @@
 """The checks that a member of replicated PostgreSQL makes before it starts Patroni, and our patches to Patroni."""
 
-import inspect
 import subprocess
 import sys
 from pathlib import Path
-
-from patroni.config import Config
-from patroni.postgresql import Postgresql
 
 from headworks.config.recipes.recipe import SHIPPED
 
@@ -34,6 +30,12 @@ def test_a_member_that_never_copied_the_data_cannot_recover_the_service(tmp_path
 
 def test_the_patches_fit_the_installed_patroni() -> None:
     """Patroni ignores a patch whose target was renamed, and failover would only become slower."""
-    assert callable(Config._validate_and_adjust_timeouts)
-    assert callable(Postgresql._wait_for_connection_close)
-    assert "on_shutdown" in inspect.signature(Postgresql.stop).parameters
+    check = """
+import inspect
+from patroni.config import Config
+from patroni.postgresql import Postgresql
+assert callable(Config._validate_and_adjust_timeouts)
+assert callable(Postgresql._wait_for_connection_close)
+assert "on_shutdown" in inspect.signature(Postgresql.stop).parameters
+"""
+    subprocess.run([sys.executable, "-c", check], check=True)  # not in process: importing Patroni changes the umask
