@@ -176,6 +176,7 @@ def test_placements_are_valid_after_each_change(seed: int) -> None:
 
 @settings(max_examples=50)
 @given(SEEDS)
+@example(23069)  # a separated instance makes room for a waiting one
 def test_a_new_node_moves_no_healthy_instance(seed: int) -> None:
     platform = Platform(random.Random(seed))
     for _ in range(8):
@@ -186,7 +187,9 @@ def test_a_new_node_moves_no_healthy_instance(seed: int) -> None:
     after = platform.place(before)
     stays = [name for name, node in platform.nodes.items() if not node.draining and name != "new"]
     for node in stays:
-        for name, _ in before.by_node[node].items() - after.by_node[node].items():
+        for name, numbers in before.by_node[node].items() - after.by_node[node].items():
+            if numbers and set(numbers) < set(after.by_node[node].get(name) or ()):  # it only gained instances
+                continue
             was_together = [item for item, share in before.by_node.items() if name in share] == [node]
             assert was_together and was_separated(after, name, node)
 
