@@ -19,11 +19,9 @@ from suite import END_TO_END, Selection, Suite
 
 TABLE = "tests/costs.tsv"
 CORES = 2
-GATE_S = 12 * 60
-GATE_OVERHEAD_S = 90  # collection, and idle cores at the end of a pool
 SHARD_S = 20 * 60
-SHARD_OVERHEAD_S = 5 * 60  # likewise, and installation and downloads
-GATE_CPU_S_MAX = CORES * (GATE_S - GATE_OVERHEAD_S)
+SHARD_OVERHEAD_S = 5 * 60  # installation, downloads, collection, and idle cores at the end of a pool
+GATE_CPU_S_MAX = 2500  # on the slow machine that recorded the table; see "The budget" in CONTRIBUTING.md
 SHARD_CPU_S_MAX = CORES * (SHARD_S - SHARD_OVERHEAD_S)
 MEASURED_CPU_S_MAX = GATE_CPU_S_MAX * 5 // 4  # with room for noise
 COMPARABLE_CPU_S = 2.0  # cheaper files say little about the speed of a machine

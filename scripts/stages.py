@@ -101,7 +101,7 @@ def parse(arguments: Sequence[str], suite: Suite, budget: Budget) -> argparse.Na
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--fast", action="store_true", help="run only the fast stages")
     mode.add_argument("--journeys", action="store_true", help="run only the journeys")
-    mode.add_argument("--ci", action="store_true", help="run the gate (12 minutes)")
+    mode.add_argument("--ci", action="store_true", help="run the gate")
     mode.add_argument("--shard", type=int, metavar="K", help="run one shard of the other tests (20 minutes)")
     mode.add_argument("--subject", choices=subjects, metavar="NAME", help=f"run all tests of: {', '.join(subjects)}")
     mode.add_argument("--changed", metavar="BASE", help="run the tests that the changes since a commit can break")

@@ -103,8 +103,11 @@ def test_a_new_file_gets_a_shard_with_room(suite: Suite, cpu_s: int, expected: d
 def test_grown_files_overrun_the_budget_but_a_slow_machine_does_not(suite: Suite) -> None:
     budget = budget_of(suite, dict.fromkeys([UNIT, JOURNEY, OTHER], "400 - - -"))
     assert budget.overrun(measured({UNIT: 2400, JOURNEY: 2500, OTHER: 2600})) == []
-    (problem,) = budget.overrun(measured({UNIT: 400, JOURNEY: 400, OTHER: 800}))
-    assert f"1600 of {MEASURED_CPU_S_MAX} CPU seconds" in problem and f"grew most: {OTHER}" in problem
+    (problem,) = budget.overrun(measured({UNIT: 400, JOURNEY: 400, OTHER: MEASURED_CPU_S_MAX}))
+    assert (
+        f"{MEASURED_CPU_S_MAX + 800} of {MEASURED_CPU_S_MAX} CPU seconds" in problem
+        and f"grew most: {OTHER}" in problem
+    )
 
 
 def test_recording_keeps_the_costs_of_other_runs(suite: Suite) -> None:
