@@ -249,7 +249,7 @@ def test_responses_match_the_api_description(platform: Platform) -> None:
     with connect(platform.call("POST", "/v1/topics")[1]["bootstrap"]) as client:
         client.create_topic("raw", 1, {})
     values = {"name": "web.1", "id": request, "app": "main", "table": "recipes", "topic": "raw", "group": "readers"}
-    values["destination"] = "unknown"
+    values["destination"] = values["release"] = "unknown"
     queries = {"/v1/logs": "?name=web", "/v1/groups/{group}/offsets": "?topic=raw"}
     queries["/v1/devices/labels"] = queries["/v1/signals/spans"] = "?topic=raw"
     of_clusters = ("/v1/nodes/topics", "/v1/nodes/store/", "/v1/nodes/{name}/", "/v1/replicated/")
